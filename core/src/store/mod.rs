@@ -344,6 +344,15 @@ impl<M: StoreMemory> Store<M> {
         (!engine.has_cached_root()).then_some(Failure::Damaged(root))
     }
 
+    /// Whether this leader knows of a page that is still corrupt. `None` until the store has recovered, and for
+    /// format 1, which does not keep track.
+    pub fn has_corrupt_page(&self) -> Option<bool> {
+        let Lifecycle::Running(run) = &self.lifecycle else {
+            return None;
+        };
+        run.has_corrupt_page()
+    }
+
     /// The number of requests rejected as [`Failure::Full`] since the store started.
     pub const fn refusals(&self) -> u64 {
         let Lifecycle::Running(run) = &self.lifecycle else {

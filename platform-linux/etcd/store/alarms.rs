@@ -56,10 +56,12 @@ impl Alarms {
         }
     }
 
-    pub(super) fn clear_corruption(&self) {
-        let causes = &mut *self.causes();
-        causes.has_seen_corruption = false;
+    fn clear_corruption(&self) {
+        let mut causes = self.causes();
         causes.corrupt_block = None;
+        if std::mem::take(&mut causes.has_seen_corruption) {
+            log("alarm CORRUPT is cleared");
+        }
     }
 
     fn update_space_alarm(&self, change: impl FnOnce(&mut Causes)) {
@@ -108,9 +110,12 @@ impl Alarms {
 
     pub(super) fn note_status(&self, status: StoreStatus) {
         self.update_space_alarm(|causes| causes.has_leader_refused = status.is_full);
-        if let Some(block) = status.damaged
-            && self.causes().corrupt_block.replace(block) != Some(block)
-        {
+
+        // The leader remembers a corrupt page until it reads it intact or frees it, and a stuck one gives no status.
+        let Some(block) = status.damaged else {
+            return self.clear_corruption();
+        };
+        if self.causes().corrupt_block.replace(block) != Some(block) {
             self.note_corruption(format_args!(
                 "block {block} of the store is corrupt. Run `ostrakon kv verify DEVICE`, which shows how to repair \
                  it, and which keys that would lose"

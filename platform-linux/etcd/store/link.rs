@@ -309,9 +309,6 @@ impl Link {
         let (new, mount) = opened.await.unwrap_or(Err(kv::Error::Closed))?;
         *self.driver.lock().await = Some(tokio::spawn(driver::run(mount)));
         self.connection.send_replace(Arc::new(new));
-
-        // A repair disconnects all nodes, so the corruption may now be fixed.
-        self.alarms.clear_corruption();
         Ok(())
     }
 

@@ -110,6 +110,8 @@ pub enum Notice {
     Impaired(Part, Option<String>),
     /// The space usage of the store that this host runs. `None` when it has stopped.
     StoreFill(Option<Fill>),
+    /// Whether the store that this host runs has a page that is known to be corrupt.
+    StoreDamage(bool),
     /// Whether the cluster has a leader, and still serves no client of its store, application or gateways.
     Outage(bool),
     /// For lack of space, the store has dropped this many more revisions younger than five minutes.

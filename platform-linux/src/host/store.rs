@@ -7,7 +7,7 @@ use ostrakon_core::mount::Mount;
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::service::Service;
 use ostrakon_core::store::{
-    Areas, CallSlot, Frame, LONG_KEY_CALL_BYTES, Layout, Needs, Parallel, SeatSlot, Store, StoreMemory,
+    self, Areas, CallSlot, Frame, LONG_KEY_CALL_BYTES, Layout, Needs, Parallel, SeatSlot, Store, StoreMemory,
     WithStreams,
 };
 
@@ -163,12 +163,18 @@ pub(crate) struct StoreNews<'a, T> {
     pub(crate) other: &'a mut T,
     /// When this leader began to open the store.
     opened: Option<Instant>,
+    /// The last [`Notice::StoreDamage`], unless a later event has outdated it.
+    is_damaged: Option<bool>,
 }
 
 impl<'a, T> StoreNews<'a, T> {
     /// Wraps the `other` one.
     pub(crate) const fn new(other: &'a mut T) -> Self {
-        Self { other, opened: None }
+        Self {
+            other,
+            opened: None,
+            is_damaged: None,
+        }
     }
 
     pub(crate) fn add_notices(
@@ -180,7 +186,15 @@ impl<'a, T> StoreNews<'a, T> {
         let opened = self.opened.unwrap_or(now);
         self.opened = store.is_on().then_some(opened);
         while let Some(notice) = store.poll_notice() {
+            if matches!(notice, store::Notice::Damaged(_)) {
+                self.is_damaged = None;
+            }
             steering.notices.push(Notice::Store(notice, now.since(opened)));
+        }
+
+        let is_damaged = store.has_corrupt_page();
+        if std::mem::replace(&mut self.is_damaged, is_damaged) != is_damaged {
+            steering.notices.extend(is_damaged.map(Notice::StoreDamage));
         }
         steering
     }

@@ -39,6 +39,8 @@ pub(crate) struct Metrics {
     done: Receiver<()>,
     /// The labels that all series of a mount share. Empty until the volume is open.
     labels: String,
+    /// This node's id. `None` until the volume is open.
+    rid: Option<Rid>,
     events: BTreeMap<&'static str, u64>,
     errors: BTreeMap<&'static str, u64>,
     /// The number of failed, of successful and of skipped fencing attempts.
@@ -56,7 +58,7 @@ pub(crate) struct Metrics {
     term: u64,
     clients: u64,
     is_store_damaged: bool,
-    /// Unlike corruption, this can clear: the leader retries the block, which may become readable.
+    /// The leader retries the block, which may become readable.
     is_store_stuck: bool,
     service: Option<ServiceGauges>,
     voter: Option<VoterGauges>,
@@ -83,6 +85,7 @@ impl Metrics {
             changed: Some(changed),
             done,
             labels: String::new(),
+            rid: None,
             events: BTreeMap::new(),
             errors: BTreeMap::new(),
             fences: [0; 3],
@@ -162,9 +165,15 @@ impl Metrics {
     /// Switches the labels to a new mount (session) of this node. The counters keep their values.
     pub(crate) fn begin(&mut self, rid: Rid, volume: VolumeId) {
         self.labels = format!("rid=\"{rid}\",volume=\"{volume}\"");
+        self.rid = Some(rid);
         self.connected = false;
         self.leads = false;
         self.program = false;
+    }
+
+    pub(crate) fn set_store_damage(&mut self, is_damaged: bool) {
+        self.is_store_damaged = is_damaged;
+        self.publish();
     }
 
     /// Counts an event under `name`, updates the gauges, and wakes the writer thread.
@@ -177,6 +186,11 @@ impl Metrics {
                     self.connected = true;
                     self.leads |= self.ballot == Some(*server);
                     self.term = server.term.0;
+                    // Only the leader learns of a repair, so from now on the report is that leader's.
+                    if Some(server.rid) != self.rid {
+                        self.is_store_damaged = false;
+                        self.is_store_stuck = false;
+                    }
                 }
                 Event::Disconnected { server } => {
                     self.connected = false;
@@ -280,7 +294,7 @@ impl Metrics {
             ),
             (
                 "store_damaged",
-                "Whether this process has found a corrupt store block.",
+                "Whether this leader knows of a store block that is still corrupt.",
                 u64::from(self.is_store_damaged || self.is_store_stuck),
             ),
             ("term", "Term of the last leader known to this node.", self.term),

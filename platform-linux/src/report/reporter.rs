@@ -91,6 +91,13 @@ impl Reporter {
             }
             return;
         }
+        if let HostEvent::Notice(Notice::StoreDamage(is_damaged)) = *event {
+            // The log and `status` name the block.
+            if let Some(metrics) = &mut self.metrics {
+                metrics.set_store_damage(is_damaged);
+            }
+            return;
+        }
         if let HostEvent::Notice(Notice::StoreFill(fill)) = *event {
             // Store usage changes too often to log, so it only updates the metrics.
             if let Some(metrics) = &mut self.metrics {

@@ -35,7 +35,7 @@ use super::counters::Counters;
 use super::data::{Data, ExpiryScan, LeaseClock, row_charge};
 use super::disk::{Checkpoint, Context, Disk, DiskEvent, Log, LogState, Reads, Recovery, RecoveryProgress};
 use super::large_only::LargeOnly;
-use super::limits::Block;
+use super::limits::{Block, Format};
 use super::memory::{Areas, Needs};
 use super::protocol::parsed::InternalRequest;
 use super::tree::{Cache, CacheState, Link, Meter, Packer, Space, SpaceState, Tree, TreeState};
@@ -281,6 +281,11 @@ impl RunState {
         let used_bytes =
             u64::from(self.context.layout.usage_pages(&self.tree.space, &self.counters)) * BLOCK_BYTES as u64;
         (self.work.mode != Mode::Recovering).then_some((used_bytes, self.context.layout.capacity_bytes()))
+    }
+
+    pub(super) fn has_corrupt_page(&self) -> Option<bool> {
+        let is_known = self.work.mode != Mode::Recovering && self.context.layout.format >= Format::Two;
+        is_known.then_some(self.checkpoint.corrupt_page != 0)
     }
 
     pub(super) const fn context(&self) -> &Context {

@@ -51,6 +51,15 @@ pub(super) fn outage(is_down: bool) -> Description {
     new_description("outage", json!({ "is_down": is_down }), text)
 }
 
+pub(super) fn store_damage(is_damaged: bool) -> Description {
+    let text = if is_damaged {
+        "the store has a corrupt page"
+    } else {
+        "the store has no page that is known to be corrupt"
+    };
+    new_description("store_damage", json!({ "is_damaged": is_damaged }), text)
+}
+
 pub(super) fn history_dropped(revisions: u64) -> Description {
     let text = format!(
         "the store has dropped history less than five minutes old for lack of space (revisions: \

@@ -542,6 +542,7 @@ fn describe_notice(notice: &Notice, names: &Names) -> Description {
         Notice::ClientQuarantined(client, address) => health::client_quarantined(*client, *address, names),
         Notice::ClientFence(address, report) => health::client_fence(*address, report, names),
         Notice::StoreFill(fill) => health::fill(*fill),
+        Notice::StoreDamage(is_damaged) => health::store_damage(*is_damaged),
         Notice::Outage(is_down) => health::outage(*is_down),
         Notice::Copies(copies) => health::copies(copies),
         Notice::Waiting(waiting) => waiting::describe(waiting),

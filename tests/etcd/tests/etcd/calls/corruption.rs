@@ -8,10 +8,12 @@ use serde_json::{Value, json};
 use super::client::{Client, encoded};
 use super::gateway::{Gateway, store};
 use ostrakon_harness::fixture::Fixture;
+use ostrakon_harness::wait::until;
+
+const VALUE: &[u8] = b"the value that is damaged";
 
 /// Puts `others` and then the key `z`, stops the voter, and corrupts each block with the value of `z`.
 async fn corrupt_store(others: usize) -> Fixture {
-    const VALUE: &[u8] = b"the value that is damaged";
     let fixture = store("8M");
     let mut gateway = Gateway::with_voter(&fixture, &[]);
     let client = gateway.client().await;
@@ -21,16 +23,21 @@ async fn corrupt_store(others: usize) -> Fixture {
     client.put("z", VALUE).await;
     gateway.command.signal(Signal::TERM);
     gateway.command.wait_exit();
+    replace_initial(&fixture, VALUE[0], b'T');
+    fixture
+}
+
+/// Changes the first letter of each copy of `VALUE` in the image.
+fn replace_initial(fixture: &Fixture, old: u8, new: u8) {
     let bytes = std::fs::read(fixture.image()).unwrap();
     let image = std::fs::File::options()
         .write(true)
         .open(fixture.image())
         .unwrap();
-    for at in (0..bytes.len()).filter(|&at| bytes[at] == VALUE[0] && bytes[at..].starts_with(VALUE)) {
-        image.write_all_at(b"T", at as u64).unwrap();
+    for at in (0..bytes.len()).filter(|&at| bytes[at] == old && bytes[at + 1..].starts_with(&VALUE[1..])) {
+        image.write_all_at(&[new], at as u64).unwrap();
     }
     image.sync_all().unwrap();
-    fixture
 }
 
 async fn alarm(client: &Client) -> Value {
@@ -67,6 +74,35 @@ async fn corruption_raises_alarm_until_disarmed() {
     let disarm = json!({ "action": "DEACTIVATE", "alarm": "CORRUPT" });
     client.call("maintenance/alarm", disarm).await;
     assert!(alarm(&client).await.is_null());
+}
+
+/// The other replica repairs a block in the same way, while the leader keeps running.
+#[tokio::test]
+async fn alarm_probes_and_metric_recover_once_the_block_is_intact_again() {
+    let fixture = corrupt_store(40).await;
+    let metrics = fixture.image().with_file_name("voter.prom");
+    let gateway = Gateway::with_voter(&fixture, &["--metrics-file", metrics.to_str().unwrap()]);
+    let client = gateway.client().await;
+    let await_gauge = |value: &str| {
+        until("the voter's gauge", || {
+            let text = std::fs::read_to_string(&metrics).unwrap();
+            let mut lines = text.lines();
+            lines.any(|line| line.starts_with("ostrakon_store_damaged{") && line.ends_with(value))
+        });
+    };
+
+    fixture.expect(1, &["kv", "get", "IMAGE", "z"]);
+    assert_eq!(alarm(&client).await, "CORRUPT");
+    await_gauge(" 1");
+
+    replace_initial(&fixture, b'T', VALUE[0]);
+    until("the key", || {
+        fixture.run(&["kv", "get", "IMAGE", "z"]).status.success()
+    });
+    for path in ["health", "readyz"] {
+        assert_eq!(client.get(path).await.0, 200, "{path}");
+    }
+    await_gauge(" 0");
 }
 
 /// The leader records corruption found by its scrub in the same way.
