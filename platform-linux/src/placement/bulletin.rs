@@ -211,9 +211,9 @@ impl fmt::Display for Obstacle {
         match self {
             Self::NoLink(nic) => write!(f, "{nic} has no link"),
             Self::Standby => f.write_str("on standby"),
-            Self::Failures => {
-                f.write_str("too many failures (run `ostrakon cleanup`, or wait for failure-timeout)")
-            }
+            Self::Failures => f.write_str(
+                "too many failures, so it tries again only if no other host can (run `ostrakon cleanup`)",
+            ),
         }
     }
 }

@@ -7,7 +7,7 @@
 use std::io;
 
 use ostrakon_core::format::ids::VolumeId;
-use ostrakon_core::mount::Leadership;
+use ostrakon_core::mount::{Eagerness, Leadership};
 use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::time::{Duration, Instant};
 
@@ -34,6 +34,9 @@ use crate::untrusted::shorten;
 /// How often the bulletin is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// If no other host is left, one at its failure limit tries again this long after its last failure.
+const RETRY_PAUSE: Duration = Duration::from_secs(30);
+
 /// A reason in a report is cut to this many characters.
 const REASON_CHARS_MAX: usize = 120;
 
@@ -46,7 +49,7 @@ pub(crate) struct Policy {
     pub file_hash: Option<u64>,
     /// Names of hosts, the best first.
     pub preferred: Vec<String>,
-    /// After this many failures, this host does not run the service. `None` for no limit.
+    /// After this many failures, this host leaves the service to the others. `None` for no limit.
     pub failure_limit: Option<u32>,
     /// A host forgets its failures after this long without a failure or a start.
     pub failure_time: Duration,
@@ -79,6 +82,16 @@ pub(crate) struct Member {
     pub(super) snapshot: Option<ServiceSnapshot>,
     /// The time of this host's last failure, or of a later start on any host.
     failed_at: Instant,
+    retry: Retry,
+}
+
+/// Whether a host may exceed its failure limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Retry {
+    /// Not before this time, and only if no other host is left.
+    From(Instant),
+    /// Until its next failure.
+    Allowed,
 }
 
 impl Member {
@@ -120,6 +133,7 @@ impl Member {
             posted: None,
             snapshot: None,
             failed_at: Instant(0),
+            retry: Retry::Allowed,
             policy,
         })
     }
@@ -290,6 +304,23 @@ impl Member {
         is_mounted && self.own.pid.is_none()
     }
 
+    /// The failure limit chooses the host, and must not keep the service down. So it lapses for one attempt if no
+    /// host is eligible.
+    fn allow_retry(&mut self, now: Instant, mount: &mut VoterMount) {
+        let is_due = matches!(self.retry, Retry::From(at) if at <= now);
+        let is_no_host_left = self.bulletin().is_some_and(|bulletin| {
+            bulletin.leading().is_some() && bulletin.hosts.values().all(|host| host.obstacle.is_some())
+        });
+        if self.own.obstacle != Some(Obstacle::Failures) || !is_due || !is_no_host_left {
+            return;
+        }
+
+        self.retry = Retry::Allowed;
+        // An invitation resets core's backoff, which would otherwise grow until the cluster mostly has no leader
+        // to answer an operator's commands. The caller then sets the actual eagerness.
+        mount.set_eagerness(Eagerness::Invited);
+    }
+
     /// Recomputes whether this host is eligible to run the service, and reports a change.
     fn update_obstacle(&mut self, now: Instant, notices: &mut Vec<Notice>) {
         // Failures do not expire during a start, or starts that fail slowly would never reach the limit.
@@ -316,7 +347,7 @@ impl Member {
         } else if local.is_on_standby {
             Some(Obstacle::Standby)
         } else {
-            is_at_limit.then_some(Obstacle::Failures)
+            (is_at_limit && self.retry != Retry::Allowed).then_some(Obstacle::Failures)
         };
 
         if obstacle != self.own.obstacle {
@@ -381,6 +412,7 @@ impl Member {
 
         self.follow_directives(&mut notices);
         self.update_stamps();
+        self.allow_retry(now, mount);
         self.update_obstacle(now, &mut notices);
         mount.set_eagerness(eagerness(id, &self.own, self.bulletin(), self.best_standby));
 
@@ -459,6 +491,7 @@ impl Member {
             HostEvent::Notice(Notice::Fenceable) => self.own.is_unfenceable = false,
             HostEvent::Notice(Notice::ServiceFailed(why)) => {
                 self.failed_at = clock::now();
+                self.retry = Retry::From(self.failed_at + RETRY_PAUSE);
                 self.own.last_failure = Some(truncate_reason(why));
                 self.own.failures = self.own.failures.saturating_add(1);
             }

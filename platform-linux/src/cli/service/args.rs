@@ -99,7 +99,9 @@ pub(in crate::cli) struct Args {
     #[arg(long, help_heading = help::PLACEMENT, value_enum, value_name = "POLICY", default_value = "resign")]
     pub(in crate::cli) on_exit: OnExit,
     /// Ban the service from this host after this many failures. 0 means no limit; with a service file
-    /// the default is 3
+    /// the default is 3.
+    ///
+    /// If no other host is left, this one still tries again, 30 s after each failure.
     #[arg(long, help_heading = help::PLACEMENT, value_name = "N", default_value_t = 0)]
     failure_limit: u32,
     /// When this host's failure count expires.

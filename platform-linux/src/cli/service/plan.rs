@@ -140,7 +140,8 @@ fn failure(on_exit: OnExit, policy: &Policy) -> String {
     match policy.failure_limit {
         None => format!("{action}, with no failure limit"),
         Some(limit) => format!(
-            "{action}. After {limit} failures the service is banned from this host for {}",
+            "{action}. After {limit} failures the service is banned from this host for {}, unless no other \
+             host is left",
             format_duration(time)
         ),
     }

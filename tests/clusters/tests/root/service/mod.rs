@@ -158,7 +158,7 @@ fn address_move_updates_client_neighbor_cache() {
 
 #[test]
 #[ignore = "needs root"]
-fn service_failing_on_all_hosts_stays_down_until_cleanup() {
+fn service_failing_on_all_hosts_is_down_and_returns_by_itself() {
     let Some(mut site) = site("failure-limit = 1", PROGRAM) else {
         return;
     };
@@ -177,10 +177,16 @@ fn service_failing_on_all_hosts_stays_down_until_cleanup() {
         "{hosts}"
     );
     assert_eq!(site.try_admin(0, "status", &[]).unwrap().status.code(), Some(6));
-    assert!(!site.has_address(0).unwrap() && !site.has_address(1).unwrap());
+    eventually(&site, "a floating IP is left", || {
+        !site.has_address(0).unwrap() && !site.has_address(1).unwrap()
+    });
+
+    // Only the first host is repaired. Whichever leads, that one must get its turn.
+    fs::remove_file(site.dir().join("sick")).unwrap();
+    // The pause before an attempt takes half of one timeout.
+    site.await_service(1).or_else(|_| site.await_service(1)).unwrap();
 
     std::os::unix::fs::symlink(&site.disks[0].path, link).unwrap();
-    fs::remove_file(site.dir().join("sick")).unwrap();
     site.admin(1, "cleanup", &[]).unwrap();
     site.settled().unwrap();
 }
