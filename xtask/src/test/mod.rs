@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use ostrakon_harness::cargo::{build_etcd_client, cargo, without_protoc};
 use ostrakon_harness::failure::{During, Result, ensure};
-use ostrakon_harness::processes::follow;
+use ostrakon_harness::processes::{follow, with_background};
 use ostrakon_harness::skipped;
 use tempfile::NamedTempFile;
 
@@ -85,13 +85,23 @@ pub(crate) fn run(extent: Extent) -> Result<Report> {
             scope.spawn(move || lane(class));
         }
         lane(Class::Computing);
+        if extent == Extent::Quick {
+            lane(Class::Simulating);
+        }
         lane(Class::Compiling);
         if extent != Extent::Quick && without_protoc().is_none() {
             // Only to overlap with the other lanes. Its test builds it again, and reports a failure.
             let _ = build_etcd_client();
         }
     });
-    lane(Class::Timed);
+
+    // The timed tests run one at a time and mostly wait, so the simulations take the CPU time that they leave.
+    let simulate = || {
+        if extent != Extent::Quick {
+            lane(Class::Simulating);
+        }
+    };
+    with_background(|| lane(Class::Timed), simulate);
 
     let totals = totals.into_inner().expect("no lane panics");
     let test_time = started.elapsed() - build_time;

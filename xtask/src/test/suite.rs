@@ -17,6 +17,8 @@ use super::{Extent, INCLUDE_IGNORED};
 pub(super) enum Class {
     /// CPU only.
     Computing,
+    /// CPU only, in virtual time, so that it passes at any priority.
+    Simulating,
     /// Real processes, which mostly wait for timeouts.
     Plain,
     /// The same, in smaller suites.
@@ -29,8 +31,13 @@ pub(super) enum Class {
     Timed,
 }
 
-/// The suites that need more than CPU, by name prefix.
-const CLASSES: [(&str, Class); 15] = [
+/// The suites that are not [`Class::Computing`], by name prefix.
+const CLASSES: [(&str, Class); 20] = [
+    ("tests/boards:", Class::Simulating),
+    ("tests/mirror:", Class::Simulating),
+    ("tests/model:", Class::Simulating),
+    ("tests/simulator:", Class::Simulating),
+    ("tests/store:", Class::Simulating),
     ("tests/clusters: plain", Class::Plain),
     ("tests/clusters: root", Class::Root),
     ("tests/clusters: timed", Class::Timed),
@@ -83,7 +90,7 @@ impl Class {
     /// How many tests run at once. `None` is one for each processor.
     fn threads(self) -> Option<usize> {
         match self {
-            Self::Computing | Self::Compiling => None,
+            Self::Computing | Self::Simulating | Self::Compiling => None,
             Self::Plain => Some(6),
             Self::Light => Some(4),
             Self::Root => Some(3),
@@ -305,6 +312,7 @@ mod tests {
         assert_eq!(class("tests/clusters", "root"), Class::Root);
         assert_eq!(class("tests/clusters", "plain"), Class::Plain);
         assert_eq!(class("platform-linux/shim", "failover"), Class::Light);
+        assert_eq!(class("tests/model", "rules"), Class::Simulating);
         assert_eq!(class("core", "ostrakon_core"), Class::Computing);
     }
 
