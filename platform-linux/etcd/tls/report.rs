@@ -47,13 +47,8 @@ pub(crate) async fn keep_reporting(
         }
 
         let is_off = *is_auth_off.borrow_and_update();
-        let line = report_line(
-            settings,
-            voter,
-            found.as_ref(),
-            is_off,
-            refused_client().filter(|_| is_off),
-        );
+        let refused = if is_off { refused_client() } else { None };
+        let line = report_line(settings, voter, found.as_ref(), is_off, refused);
         if line != sent && rustix::io::write(io::stdin(), line.as_bytes()) == Ok(line.len()) {
             sent = line;
         }
