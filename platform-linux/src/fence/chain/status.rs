@@ -5,7 +5,8 @@
 //! share of `fence-timeout`, it names the value to set. With an agent that does not use `ipmitool`, most of the
 //! time may be a single login, so the finding is only a warning unless even one call does not fit.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use ostrakon_core::format::ids::{Ballot, BootId, HostId, Rid, Term, VolumeId};
@@ -14,7 +15,6 @@ use ostrakon_core::format::{FenceParam, LogEntry};
 use super::Chain;
 use crate::fence::agent::AgentCall;
 use crate::fence::map::{HostParams, HostSelector, Line, Sections};
-use crate::fence::params::Pairs;
 use crate::fence::{FenceAgent, Power, fence_param};
 
 /// An agent reads the power status, sends the command, and reads the status again.
@@ -58,6 +58,13 @@ struct QueriedHost {
     name: String,
 }
 
+/// The agent that is asked.
+struct QueriedAgent<'a> {
+    agent: &'a FenceAgent,
+    /// The time that the other agents may need for a fence.
+    others_time: Duration,
+}
+
 impl HostStatus {
     fn failed(host: String, agent: &FenceAgent, why: String) -> Self {
         Self {
@@ -94,9 +101,10 @@ impl Chain<'_> {
             let sections = sections.as_ref()?;
             let params = sections.of(agent).find(host)?;
             let name = host.addr.ip().to_string();
+            let others_time = self.time_of_others(sections, agent);
             Some(self.query(
                 sections,
-                agent,
+                QueriedAgent { agent, others_time },
                 &params,
                 volume,
                 QueriedHost { entry: *host, name },
@@ -128,16 +136,11 @@ impl Chain<'_> {
                 .iter()
                 .map(|line| (line, Ok(section.params(line))))
                 .collect();
-            // Include hosts that only other sections list, so that an omission is reported.
-            for &line in &everywhere {
-                if lines
-                    .iter()
-                    .all(|(known, _)| known.selector.is_another_host(&line.selector))
-                {
-                    lines.push((line, self.map_params(&sections, agent, &host_of(line))));
-                }
+            for line in omitted_hosts(&section.lines, &everywhere) {
+                lines.push((line, self.map_params(&sections, agent, &host_of(line))));
             }
 
+            let others_time = self.time_of_others(&sections, agent);
             let mut timeouts = 0;
             for (line, params) in lines {
                 let begun = Instant::now();
@@ -151,7 +154,7 @@ impl Chain<'_> {
                         let entry = host_of(line);
                         self.query(
                             &sections,
-                            agent,
+                            QueriedAgent { agent, others_time },
                             &params,
                             volume,
                             QueriedHost { entry, name },
@@ -169,7 +172,7 @@ impl Chain<'_> {
     fn query(
         &self,
         sections: &Sections,
-        agent: &FenceAgent,
+        QueriedAgent { agent, others_time }: QueriedAgent<'_>,
         params: &HostParams,
         volume: VolumeId,
         host: QueriedHost,
@@ -184,7 +187,9 @@ impl Chain<'_> {
             Err(why) => return HostStatus::failed(name, agent, why.into()),
         };
 
-        let share = self.share_of_timeout(sections, agent, &call.pairs);
+        // The agent gets at least this fraction of the fence timeout, even if all others use up theirs.
+        let own_time = Self::estimated_time(agent, &call.pairs);
+        let share = own_time.div_duration_f64(own_time + others_time);
         // A status query is one call to the device, so its duration predicts that of a fence.
         let time_max = limit.mul_f64(share);
         let is_too_slow = |took| agent.fence_time(&call.pairs, took * CALLS_PER_FENCE) > time_max;
@@ -219,13 +224,33 @@ impl Chain<'_> {
         }
     }
 
-    /// The fraction of the fence timeout that an agent gets at least, if all others use up theirs.
-    fn share_of_timeout(&self, sections: &Sections, agent: &FenceAgent, pairs: &Pairs) -> f64 {
-        let own = Self::estimated_time(agent, pairs);
+    fn time_of_others(&self, sections: &Sections, agent: &FenceAgent) -> Duration {
         let others = self.agents.iter().filter(|other| *other != agent);
-        let rest: Duration = others.map(|other| Self::longest_time(sections, other)).sum();
-        own.div_duration_f64(own + rest)
+        others.map(|other| Self::longest_time(sections, other)).sum()
     }
+}
+
+/// One line from `everywhere` for each host that certainly has none in `listed`, so that the omission is reported.
+/// Only addresses show that two hosts differ.
+fn omitted_hosts<'a>(listed: &[Line], everywhere: &[&'a Line]) -> Vec<&'a Line> {
+    let listed_ips: Option<Vec<_>> = listed.iter().map(|line| line.selector.ips()).collect();
+    let Some(listed_ips) = listed_ips else {
+        return Vec::new();
+    };
+
+    let mut known: BTreeSet<IpAddr> = listed_ips.into_iter().flatten().collect();
+    let mut omitted = Vec::new();
+    for &line in everywhere {
+        match line.selector.ips() {
+            Some(ips) if ips.is_disjoint(&known) => {
+                known.extend(ips);
+                omitted.push(line);
+            }
+            None if known.is_empty() => return vec![line],
+            _ => {}
+        }
+    }
+    omitted
 }
 
 /// A placeholder log entry that this map line matches.

@@ -22,6 +22,7 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 
+use std::cell::OnceCell;
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::fs::File;
@@ -66,7 +67,11 @@ pub(super) struct HostParams {
 pub(crate) struct FenceMap(PathBuf);
 
 /// The content of a map. The first section has no name.
-pub(super) struct Sections(Vec<Section>);
+pub(super) struct Sections {
+    all: Vec<Section>,
+    /// Collected once, because each call of an agent needs those of the whole map.
+    secrets: OnceCell<Secrets>,
+}
 
 #[derive(Default)]
 pub(super) struct Section {
@@ -111,7 +116,7 @@ impl FenceMap {
     pub(crate) fn clients(&self) -> Result<Vec<IpAddr>, String> {
         Ok(self
             .read()?
-            .0
+            .all
             .into_iter()
             .flat_map(|section| section.clients)
             .collect())
@@ -166,14 +171,21 @@ pub(super) fn line_to_add(map: Option<&FenceMap>, section: Option<&str>, who: im
 impl Sections {
     /// No parameters, for any victim.
     pub(super) fn without_map() -> Self {
-        Self(vec![Section {
+        Self::starting_with(Section {
             common: Some(Pairs::new()),
             ..Section::default()
-        }])
+        })
+    }
+
+    fn starting_with(first: Section) -> Self {
+        Self {
+            all: vec![first],
+            secrets: OnceCell::new(),
+        }
     }
 
     fn parse(text: &str) -> Result<Self, (usize, Problem)> {
-        let mut sections = Self(vec![Section::default()]);
+        let mut sections = Self::starting_with(Section::default());
         for (text, number) in text.lines().zip(1..) {
             sections.add(text, number).map_err(|why| (number, why))?;
         }
@@ -197,8 +209,8 @@ impl Sections {
 
     fn add(&mut self, text: &str, number: usize) -> Result<(), Problem> {
         // The unnamed first section does not count towards the limit.
-        let is_full = self.0.len() > SECTIONS_MAX;
-        let section = self.0.last_mut().expect("the first is always there");
+        let is_full = self.all.len() > SECTIONS_MAX;
+        let section = self.all.last_mut().expect("the first is always there");
         match syntax::parse(text)? {
             Parsed::Nothing => Ok(()),
             Parsed::AllHosts(pairs) => section.add_common(pairs, number),
@@ -227,7 +239,7 @@ impl Sections {
                  agent",
             )),
             Parsed::Section(name) => {
-                self.0.push(Section {
+                self.all.push(Section {
                     name: Some(name),
                     first_line: Some(number),
                     ..Section::default()
@@ -238,7 +250,7 @@ impl Sections {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Section> {
-        self.0.iter()
+        self.all.iter()
     }
 
     pub(super) fn secrets(&self) -> Secrets {
@@ -246,12 +258,12 @@ impl Sections {
             let lines = section.lines.iter().map(|line| &line.pairs);
             lines.chain(&section.common).flatten()
         });
-        Secrets::among(pairs)
+        self.secrets.get_or_init(|| Secrets::among(pairs)).clone()
     }
 
     /// The section that an agent reads.
     pub(super) fn of(&self, agent: &FenceAgent) -> &Section {
-        self.named(agent.section()).unwrap_or(&self.0[0])
+        self.named(agent.section()).unwrap_or(&self.all[0])
     }
 
     fn named(&self, name: &str) -> Option<&Section> {

@@ -276,16 +276,11 @@ impl HostSelector {
     }
 
     /// `None` unless the host is named by its addresses.
-    pub(super) fn ips(&self) -> Option<BTreeSet<IpAddr>> {
+    pub(in crate::fence) fn ips(&self) -> Option<BTreeSet<IpAddr>> {
         match self {
             Self::Addresses(addresses) => Some(addresses.iter().map(|(ip, _)| *ip).collect()),
             Self::Rid(_) | Self::Param(_) => None,
         }
-    }
-
-    /// Whether the two are known to be different hosts.
-    pub(in crate::fence) fn is_another_host(&self, other: &Self) -> bool {
-        (self.ips().zip(other.ips())).is_some_and(|(own, others)| own.is_disjoint(&others))
     }
 }
 

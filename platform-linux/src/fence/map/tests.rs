@@ -6,7 +6,7 @@ use super::*;
 
 impl FenceMap {
     fn find(&self, victim: &LogEntry) -> Result<HostParams, String> {
-        let told = self.read()?.0[0].find(victim);
+        let told = self.read()?.all[0].find(victim);
         told.ok_or_else(|| line_to_add(Some(self), None, victim.addr.ip()))
     }
 }
