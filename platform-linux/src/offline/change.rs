@@ -8,11 +8,10 @@ use std::path::Path;
 use ostrakon_core::bounds::TORN_MAX;
 use ostrakon_core::format::SuperBlock;
 use ostrakon_core::format::ids::Ballot;
-use ostrakon_core::platform::disk::{DiskOutcome, DiskRequest, IoId};
-use ostrakon_core::superblock::{SuperView, SuperWriter};
+use ostrakon_core::superblock::SuperView;
 
-use super::{OfflineError, Region, Table, Volume, checksum, exclusive};
-use crate::disk::{Access, AlignedBuffer, DeviceFile, Hold, IoError};
+use super::{OfflineError, Region, Table, Volume, exclusive};
+use crate::disk::{Access, DeviceFile, Hold, IoError};
 use crate::entropy;
 
 /// Why an offline change has failed. `Volume` and `Changed` can occur after some of its writes.
@@ -99,16 +98,7 @@ fn change(path: &Path, change: impl Fn(&mut SuperBlock)) -> Result<SuperBlock, C
     exclusive::check_idle(&volume, &region, &Table::read(&volume))?;
 
     let before = *volume.state();
-    let mut view = *volume.view();
-    // Randomize the sequence number. If another host's concurrent change used the same one, readers would
-    // trust neither copy.
-    view.state.seq += u64::from(u32::from_ne_bytes(entropy::bytes()) >> 8);
-    // `ours` is what the disk must hold afterwards. The writer increments the sequence number once.
-    let mut ours = view.state;
-    ours.seq += 1;
-    change(&mut ours);
-
-    write(volume.device(), &view, change)?;
+    let ours = write(&volume, change)?;
     volume.reread()?;
     if *volume.state() != ours || Region::read(&volume).blocks != region.blocks {
         return Err(ChangeError::Changed);
@@ -173,32 +163,19 @@ pub(super) fn check_idle(view: &SuperView, region: &Region, table: &Table) -> Re
     Ok(())
 }
 
-/// Applies `change` to the superblock on disk, with the same write sequence as a leader.
+/// Applies `change` to both copies of the superblock, and returns the new state.
 pub(super) fn write(
-    device: &DeviceFile,
-    view: &SuperView,
+    volume: &Volume,
     change: impl FnOnce(&mut SuperBlock),
-) -> Result<(), ChangeError> {
-    let mut writer = SuperWriter::new(view);
-    let mut buffer = AlignedBuffer::blocks(1);
-    writer.start(change);
+) -> Result<SuperBlock, ChangeError> {
+    let mut state = *volume.state();
+    // Randomize the sequence number. If another host's concurrent change used the same one, readers would
+    // trust neither copy.
+    state.seq += 1 + u64::from(u32::from_ne_bytes(entropy::bytes()) >> 8);
+    state.alone = false;
+    change(&mut state);
 
-    let mut writes = 0;
-    loop {
-        let limit = ostrakon_core::platform::time::Duration::ZERO;
-        let request = writer.poll_disk(IoId(writes), limit, checksum, None, buffer.bytes_mut());
-        let Some(DiskRequest::Write {
-            id, first, durable, ..
-        }) = request
-        else {
-            unreachable!("a busy writer asks for a write, not for {request:?}");
-        };
-
-        super::writes::write(device, first, buffer.bytes(), durable)
-            .map_err(|error| io_error(device, first.0, error))?;
-        writes += 1;
-        if writer.handle_disk(id, DiskOutcome::Done).is_some() {
-            return Ok(());
-        }
-    }
+    let blocks = exclusive::superblock_update(volume, &state);
+    exclusive::write_all(volume, blocks, &mut exclusive::write_durably)?;
+    Ok(state)
 }

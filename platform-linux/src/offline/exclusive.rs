@@ -87,6 +87,26 @@ pub(super) fn await_crashed_voters(
     }
 }
 
+/// The writes that replace the superblock of an idle volume by `state`.
+///
+/// With a fence, the last leader's clean stop counts only if both copies are equal, or the newer one stands alone
+/// (R7). So a preliminary copy stands alone until the other one is written. An interruption would otherwise get that
+/// leader's host powered off.
+pub(super) fn superblock_update(volume: &Volume, state: &SuperBlock) -> Vec<(BlockNo, Vec<u8>)> {
+    let [first, second] = superblock_copies(volume, state);
+    if state.geometry.has_seats() {
+        return vec![first, second];
+    }
+
+    let preliminary = SuperBlock {
+        seq: state.seq + 1,
+        alone: true,
+        ..*state
+    };
+    let [preliminary, _] = superblock_copies(volume, &preliminary);
+    vec![preliminary, second, first]
+}
+
 /// Encodes both superblock copies, in the order in which they must be written. The copy with the newest valid
 /// state comes last, so that a torn first write cannot destroy it (R8).
 pub(super) fn superblock_copies(volume: &Volume, state: &SuperBlock) -> [(BlockNo, Vec<u8>); 2] {

@@ -16,7 +16,7 @@ use ostrakon_core::format::ids::{Ballot, Mark};
 use super::change::{self, ChangeError};
 use super::exclusive::completed_view;
 use super::{OfflineError, Region, Volume};
-use crate::{clock, entropy};
+use crate::clock;
 
 /// Why clearing the log has failed.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ pub(crate) fn clear(path: &Path, wait: impl FnOnce(Duration)) -> Result<usize, C
         return Err(ClearError::HasSeats);
     }
 
-    let mut view = *volume.view();
+    let view = *volume.view();
     let region = Region::read(&volume);
     let corrupt = region.damaged().count();
     if corrupt > TORN_MAX {
@@ -104,11 +104,8 @@ pub(crate) fn clear(path: &Path, wait: impl FnOnce(Duration)) -> Result<usize, C
         return Err(ChangeError::Changed.into());
     }
 
-    // Randomize the sequence number. If another host's concurrent change used the same one, readers would
-    // trust neither copy.
-    view.state.seq += u64::from(u32::from_ne_bytes(entropy::bytes()) >> 8);
     let silent_up_to = view.state.silent_up_to.max(Mark::below(highest));
-    change::write(volume.device(), &view, |state| {
+    change::write(&volume, |state| {
         state.silent_up_to = silent_up_to;
         state.server_addr = None;
     })?;

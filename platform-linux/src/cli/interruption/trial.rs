@@ -15,6 +15,8 @@ use super::table::Row;
 use crate::cli::{
     Cli, Command, Exit, clear_log, format, grow, kv, mirror, rekey, seat, set_quorum_count, state, upgrade,
 };
+use crate::disk::Access;
+use crate::offline::Volume;
 use crate::offline::interruption::{
     Facts, Fault, Interruption, Step, facts, has_one_open_layout, interrupt, record,
 };
@@ -152,6 +154,12 @@ fn restore(path: &str, image: &[u8]) {
     }
 }
 
+/// Whether the next leader would fence the one that the superblock names.
+fn needs_fence() -> bool {
+    Volume::open(VOLUME.as_ref(), Access::Read)
+        .is_ok_and(|volume| !volume.state().geometry.has_seats() && volume.view().live_server().is_some())
+}
+
 fn observe() -> [Facts; 3] {
     FILES.map(|path| facts(path.as_ref(), VOLUME.as_ref()))
 }
@@ -229,6 +237,8 @@ impl<'a> Trials<'a> {
             }
         }
 
+        let had_stopped =
+            !self.row.needs_force && Volume::open(VOLUME.as_ref(), Access::Read).is_ok() && !needs_fence();
         let mut line = self.line.clone();
         for &cut in cuts {
             // A command that succeeds despite the fault needs no repetition.
@@ -241,6 +251,13 @@ impl<'a> Trials<'a> {
                         .iter()
                         .all(|path| has_one_open_layout(path.as_ref()))
             );
+            // A destroyed copy may have been the one without the stop. `grow --store` has a copy mark its progress.
+            if cut.fault != Fault::PowerCut && !self.line.contains("--store") {
+                assert!(
+                    !had_stopped || !needs_fence(),
+                    "the last leader's clean stop is lost"
+                );
+            }
             line = self.repetition();
         }
 

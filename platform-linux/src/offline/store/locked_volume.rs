@@ -17,7 +17,7 @@ use super::row_repair::{clear_private, remove};
 use super::{Draft, Flaw, FlawKind, Result, Scope, Source, StoreError, Survey};
 use crate::offline::allocation::{allocate, extend_image};
 use crate::offline::change::{self, ChangeError};
-use crate::offline::exclusive::{Write, await_crashed_voters, check_idle, superblock_copies, write_all};
+use crate::offline::exclusive::{Write, await_crashed_voters, check_idle, superblock_update, write_all};
 use crate::offline::seats::Seats;
 use crate::offline::{Region, Table, Volume, checksum};
 
@@ -410,15 +410,19 @@ impl LockedVolume {
         // exist, and the volume would be refused as truncated.
         extend_image(self.volume.device(), geometry.total_blocks()).map_err(StoreError::Allocation)?;
 
-        // An interrupted run may have updated one copy. If one stands alone, the other may be unwritable.
-        if geometry != old.geometry || (self.volume.view().copies != Copies::Equal && !old.alone) {
+        // An interrupted run may have updated one copy.
+        if geometry != old.geometry || self.volume.view().copies != Copies::Equal {
             let state = SuperBlock {
                 seq: old.seq + 1,
                 alone: false,
                 geometry,
                 ..old
             };
-            write_all(&self.volume, superblock_copies(&self.volume, &state), write)?;
+            let written = write_all(&self.volume, superblock_update(&self.volume, &state), write);
+            // If one copy stands alone, the other may be unwritable.
+            if geometry != old.geometry || !old.alone {
+                written?;
+            }
             self.volume.reread()?;
         }
         Ok(())

@@ -60,7 +60,7 @@ use crate::disk::Access;
 use crate::entropy;
 use crate::offline::allocation::allocate;
 use crate::offline::change::ChangeError;
-use crate::offline::exclusive::{Write, superblock_copies, write_all};
+use crate::offline::exclusive::{Write, superblock_update, write_all};
 use crate::offline::format::{Leaders, StoreOptions, may_have_firmware_leader};
 use crate::offline::volume::size_blocks;
 use crate::offline::{Region, Volume, checksum};
@@ -86,7 +86,7 @@ pub(crate) fn rekey(path: &Path, voters: Voters, tokens_slot: u8, write: &mut Wr
     // blocks are compared before the write, and again afterwards, when the new key is read back.
     let is_idle = |locked: &LockedVolume| Region::read(&locked.volume).blocks == locked.region.blocks;
     if is_idle(&locked) {
-        write_all(&locked.volume, superblock_copies(&locked.volume, &state), write)?;
+        write_all(&locked.volume, superblock_update(&locked.volume, &state), write)?;
     }
 
     locked.volume.reread()?;
