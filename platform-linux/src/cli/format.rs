@@ -286,8 +286,9 @@ pub(super) fn run(args: &Args) -> Exit {
                     format!("{device}: changed its mode to 0600, because it holds the cluster key")
                 }
                 Exposed::Still => format!(
-                    "WARNING: {device} holds the cluster key, and other users can read it: its owner should \
-                     run `chmod 600`"
+                    "WARNING: {device} holds the cluster key, and other users can read it. A voter refuses a file \
+                     that is open to all. Its owner should run `chmod 600`. On a filesystem without modes, set \
+                     them in the mount options, or use another directory"
                 ),
             }));
 

@@ -175,7 +175,7 @@ pub struct Formatted {
 pub enum Exposed {
     /// Other users can no longer read the file.
     Closed,
-    /// Other users can still read the file, because this user may not change its mode.
+    /// Other users can still read the file, because this user may not change its mode, or its filesystem has none.
     Still,
 }
 

@@ -391,10 +391,10 @@ impl DeviceFile {
         self.kind == DeviceKind::Image && Mode::from_raw_mode(mode).intersects(Mode::RWXG | Mode::RWXO)
     }
 
-    /// Sets the file's mode to 0600. Returns `false` if that fails.
+    /// Sets the file's mode to 0600. Returns `false` if that fails, or the filesystem ignores it.
     #[doc(alias = "chmod")]
     pub fn close_to_others(&self) -> bool {
-        rustix::fs::fchmod(&self.file, Mode::RUSR | Mode::WUSR).is_ok()
+        rustix::fs::fchmod(&self.file, Mode::RUSR | Mode::WUSR).is_ok() && !self.is_for_others()
     }
 
     /// The path that was opened.
