@@ -21,7 +21,7 @@ use crate::offline::witness;
 use crate::placement::roster::sends_challenge;
 use crate::setup::recovery::leaderless_advice;
 use crate::stderr_log::log_error;
-use crate::untrusted::{printable, printable_lines, shell_line};
+use crate::untrusted::{printable, printable_lines, shell_word};
 
 const EXPERIMENTAL: &str = "replicated mode is experimental, so keep backups";
 
@@ -156,9 +156,8 @@ impl Paths {
 
     /// An example command line that starts the voter of `seat`.
     fn start_command(&self, seat: &str) -> String {
-        let [witness, copy] = [&self.witness, &self.copy].map(|path| path.to_string_lossy());
-        shell_line(&["ostrakon", "etcd", &witness, "--copy", &copy, "--seat", seat])
-            + " --server-addr IP:PORT ..."
+        let [witness, copy] = [&self.witness, &self.copy].map(shell_word);
+        format!("ostrakon etcd {witness} --copy {copy} --seat {seat} --server-addr IP:PORT ...")
     }
 
     fn warn_of_risks(&self) {

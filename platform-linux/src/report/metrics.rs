@@ -23,6 +23,7 @@ use crate::host::{Fill, HostEvent, Notice};
 use crate::program::RunnerEvent;
 use crate::program::service::Service;
 use crate::stderr_log::log_error;
+use crate::untrusted::printable;
 
 /// How often the file is rewritten even without a change, so that a stale file reveals a dead process.
 const REFRESH: Duration = Duration::from_secs(15);
@@ -383,10 +384,7 @@ impl Drop for Metrics {
 }
 
 fn escape(label: &str) -> String {
-    label
-        .replace('\\', r"\\")
-        .replace('"', "\\\"")
-        .replace('\n', r"\n")
+    printable(label).replace('\\', r"\\").replace('"', "\\\"")
 }
 
 fn line(text: &mut String, line: std::fmt::Arguments<'_>) {
@@ -435,6 +433,11 @@ mod tests {
             ballot: ballot(term),
             addr: ([127, 0, 0, 1], 7).into(),
         })
+    }
+
+    #[test]
+    fn label_has_no_control_character() {
+        assert_eq!(escape("a\"\n\u{1b}"), r#"a\"\\n\\u{1b}"#);
     }
 
     #[test]

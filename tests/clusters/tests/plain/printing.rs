@@ -11,6 +11,7 @@ fn control_characters_in_paths_and_arguments_are_escaped() {
     let image = fixture.image().with_file_name(NAME);
     let image = image.to_str().unwrap();
     let missing = format!("{image}/missing");
+    let [witness, replica] = ["witness", "replica"].map(|role| format!("{image}-{role}"));
     let voter = ["--server-addr=127.0.0.1:1", "--fence=script:true"];
 
     for line in [
@@ -30,6 +31,7 @@ fn control_characters_in_paths_and_arguments_are_escaped() {
         ],
         &["check", image, voter[0], voter[1], "--fence-map", &missing],
         &["clear-log", image],
+        &["mirror", "create", &witness, "--copy", &replica, "--size=8M"],
         &["format", "IMAGE", "--quorum-count", NAME],
         &["status", "IMAGE", NAME],
         &[NAME],
