@@ -168,6 +168,18 @@ tests:
         eval_time: 130s
         exp_samples:
           - {labels: '{alertname="OstrakonCopyHealed"}', value: 1}
+  - name: a repair before the first scrape
+    interval: 1m
+    input_series:
+      - {series: 'ostrakon_healed_blocks{volume="v",instance="a"}', values: 1x70}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="OstrakonCopyHealed",alertstate="firing"})
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{}', value: 1}
+      - expr: count(ALERTS{alertname="OstrakonCopyHealed",alertstate="firing"})
+        eval_time: 65m
+        exp_samples: []
   # From here on, each situation is tested at both scrape intervals, for any alert up to the given time.
   - name: a host that was stopped in maintenance, every 5 s
     interval: 5s

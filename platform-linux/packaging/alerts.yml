@@ -178,6 +178,7 @@ groups:
       - alert: OstrakonCopyHealed
         expr: >
           max by (volume) (delta(ostrakon_healed_blocks[1h])) > 0
+          or max by (volume) (ostrakon_healed_blocks unless ostrakon_healed_blocks offset 1h) > 0
         for: 0m
         labels: {severity: warning}
         annotations:
