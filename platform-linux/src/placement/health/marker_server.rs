@@ -130,8 +130,9 @@ impl MarkerServer {
 
 /// The addresses of the possible successors that have not heard of the marker with this number.
 fn standbys_before(number: u64, sent: &BTreeMap<MountId, u64>, roster: &Roster) -> Vec<SocketAddr> {
+    // The leader is in `sent` if the request that it made as a standby was still pending at its election.
     sent.iter()
-        .filter(|&(_, &heard)| heard < number)
+        .filter(|&(&id, &heard)| heard < number && id != roster.leader)
         .filter_map(|(id, _)| roster.voters.get(id))
         .filter(|voter| voter.role != Role::OnlyVotes && voter.stopping.is_none())
         .map(|voter| voter.addr)
@@ -185,6 +186,16 @@ mod tests {
         ostrakon_harness::wait::until("the knock", || listener.accept().is_ok());
         assert!(!server.prepare_stop(NOW, &roster));
         server.answer(STANDBY);
+        assert!(server.prepare_stop(NOW, &roster));
+    }
+
+    #[test]
+    fn leader_does_not_wait_for_itself() {
+        let mut roster = roster(([127, 0, 0, 1], 0).into());
+        roster.leader = STANDBY;
+        let mut server = MarkerServer::default();
+        server.answer(STANDBY);
+
         assert!(server.prepare_stop(NOW, &roster));
     }
 
