@@ -14,6 +14,9 @@ pub struct Problem {
     /// Only the process that has read the configuration file can use this.
     #[serde(skip)]
     pub(crate) culprit: Option<Culprit>,
+    /// Whether it may pass without a change of the options, as a file may appear later in a boot.
+    #[serde(skip)]
+    pub(crate) may_pass: bool,
 }
 
 /// The option that causes a problem, so that a message can name its line in a configuration file.
@@ -84,6 +87,7 @@ impl From<String> for Problem {
             text,
             remedy: None,
             culprit: None,
+            may_pass: false,
         }
     }
 }

@@ -122,9 +122,15 @@ impl Daemon {
             return Ok(None);
         };
         if let Some(path) = file::path_of(name) {
+            // The target of a link may be on a filesystem that is not mounted yet.
+            let cause = if path.is_symlink() && !path.exists() {
+                Cause::Host
+            } else {
+                Cause::Options
+            };
             return ServiceFile::load_for(known, path)
                 .map(Some)
-                .map_err(|why| Cause::Options.because(why));
+                .map_err(|why| cause.because(why));
         }
 
         // The argument names no configuration file. If the other arguments cannot describe a node by

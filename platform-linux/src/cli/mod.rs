@@ -215,7 +215,8 @@ fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
     }
 
     let (arguments, file) = expand(arguments).map_err(|failure| check::refuse(&failure))?;
-    let for_clap = etcd::expand(arguments.clone()).map_err(|why| Exit::Usage.because(file.locate(why)))?;
+    let for_clap = etcd::expand(arguments.clone())
+        .map_err(|why| check::refuse(&Cause::Options.because(file.locate(why))))?;
     let cli: Cli = parse(syntax, &for_clap, &file)?;
 
     let exit = match cli.command {

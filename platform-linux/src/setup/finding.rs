@@ -68,7 +68,11 @@ pub(crate) enum Cause {
 impl Cause {
     pub(crate) fn because(self, why: impl Into<Problem>) -> Failure {
         let why = why.into();
-        Failure { cause: self, why }
+        let cause = match self {
+            Self::Options if why.may_pass => Self::Host,
+            cause => cause,
+        };
+        Failure { cause, why }
     }
 }
 
@@ -147,6 +151,7 @@ impl Finding {
             text: self.message(),
             remedy: self.advice(),
             culprit: self.culprit.clone(),
+            may_pass: false,
         }
     }
 
@@ -348,7 +353,7 @@ impl TopicFindings<'_> {
     }
 
     /// Adds another module's error. `remedy` is for one that has none of its own.
-    fn add_error(&mut self, level: Level, error: Problem, remedy: impl Display) {
+    pub(super) fn add_error(&mut self, level: Level, error: Problem, remedy: impl Display) {
         self.culprit = error.culprit.or(self.culprit.take());
         self.add(
             level,

@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpListener};
 
 use super::finding::TopicFindings;
 use super::gateway_clients::{GatewayClients, is_auth_enabled};
-use super::{Cause, Findings, Options, Topic, dry_run};
+use super::{Cause, Findings, Level, Options, Topic, dry_run};
 use crate::disk::Access;
 use crate::offline::StoreHead;
 use crate::offline::store::limit::Limit;
@@ -43,7 +43,7 @@ fn access_gap(
     report: &GatewayFiles,
     options: &Options,
     is_auth_enabled: impl Fn() -> bool,
-) -> Option<Problem> {
+) -> Option<(Level, Problem)> {
     // On a volume without fencing, only a host with a seat (a leader slot) can lead.
     let may_lead = !options.lacks_fence || options.seat.is_some();
     if !may_lead {
@@ -65,7 +65,7 @@ fn gap_to_peers(
     access: &ClientAccess,
     addr: SocketAddr,
     is_auth_off: bool,
-) -> Option<Problem> {
+) -> Option<(Level, Problem)> {
     let mut access = access.clone();
     access.admitted.is_auth_off = is_auth_off;
     // The roster compares voters' reports, so build the report that this host would send.
@@ -73,12 +73,19 @@ fn gap_to_peers(
         access: Some(access),
         ..Voter::new(String::new(), addr, Role::Server)
     };
-    Some(roster.access_gap(&own)?.problem())
+    let gap = roster.access_gap(&own)?;
+    let level = if gap.is_restriction() {
+        Level::Warning
+    } else {
+        Level::NoFailover
+    };
+    Some((level, gap.problem()))
 }
 
-fn examine_access(report: &GatewayFiles, gap: Option<Problem>, about: &mut TopicFindings<'_>) {
-    match report.fault.as_ref().or(gap.as_ref()) {
-        Some(why) => about.no_failover_error(why.clone(), "Correct that file"),
+fn examine_access(report: &GatewayFiles, gap: Option<(Level, Problem)>, about: &mut TopicFindings<'_>) {
+    let fault = report.fault.clone().map(|why| (Level::NoFailover, why));
+    match fault.or(gap) {
+        Some((level, why)) => about.add_error(level, why, "Correct that file"),
         None => about.good("the gateway is installed, and its configured files are valid"),
     }
 

@@ -314,6 +314,25 @@ mod tests {
         }
     }
 
+    #[test]
+    fn standby_that_is_only_stricter_remains_a_successor() {
+        let successors = |change: fn(&mut Certificates)| {
+            let mut roster = Roster {
+                leader: 1,
+                ..Roster::default()
+            };
+            roster.voters.insert(1, voter(1, TLS, |it| it.client_cas.clear()));
+            roster.voters.insert(2, voter(2, TLS, change));
+            assert!(roster.access_gap(&roster.voters[&2]).is_some());
+            crate::placement::ClusterView::new(1, Some(&roster), None)
+                .successors()
+                .len()
+        };
+
+        assert_eq!(successors(|_| {}), 1);
+        assert_eq!(successors(|it| it.issuers.clear()), 0);
+    }
+
     fn gap_between(own: &Voter, peer: Voter) -> String {
         let mut roster = Roster::default();
         roster.voters.insert(0, peer);

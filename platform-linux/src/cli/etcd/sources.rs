@@ -272,7 +272,10 @@ impl Joiner {
     }
 
     fn take_file(&mut self, path: &Path) -> Result<(), Problem> {
-        let keys = config_file::read(path)?;
+        let keys = config_file::read(path).map_err(|why| Problem {
+            may_pass: !path.exists(),
+            ..why.into()
+        })?;
         let earlier_origins = self.joined.origins.len();
 
         for (index, key) in keys.iter().enumerate() {

@@ -2,8 +2,9 @@
 //!
 //! No host knows which names its clients use, or which CAs they trust. So the gateways are compared.
 //!
-//! A host that admits fewer clients than another reports `setup`, is no successor, and fails `check` and `drill`.
-//! `move` still works, because such a difference is normal during a CA rotation.
+//! A host that admits fewer clients than another reports `setup`, and fails `drill`. `move` still works, because such
+//! a difference is normal during a CA rotation. Unless the host is [only stricter](AccessGap::is_restriction), it is
+//! also no successor, and fails `check`.
 //!
 //! | compared | this host is reported if |
 //! |---|---|
@@ -218,6 +219,17 @@ impl TlsAccess {
 }
 
 impl AccessGap<'_> {
+    /// Whether the gateway turns clients away because its options say so. Every rolling change that adds a
+    /// restriction passes through this state, and could not continue without a successor.
+    pub(crate) const fn is_restriction(&self) -> bool {
+        match self.cause {
+            GapCause::ClientCa | GapCause::Restriction(_) | GapCause::AnyClient | GapCause::LocalUsers => {
+                true
+            }
+            GapCause::Scheme(_) | GapCause::Name(_) | GapCause::Issuer => false,
+        }
+    }
+
     pub(crate) fn problem(&self) -> Problem {
         let cause = match self.cause {
             GapCause::Scheme(scheme) => Problem::new(

@@ -198,7 +198,10 @@ impl<'a> ClusterView<'a> {
                 _ => None,
             })
             .or_else(|| host.blocker())
-            .or_else(|| self.roster?.access_gap(host.voter?).map(Blocker::RejectsClients))
+            .or_else(|| {
+                let gap = self.roster?.access_gap(host.voter?)?;
+                (!gap.is_restriction()).then_some(Blocker::RejectsClients(gap))
+            })
     }
 
     /// What keeps every follower from taking over.

@@ -121,6 +121,22 @@ fn check_reports_the_settings_that_the_unit_would_ignore() {
     );
 }
 
+/// A unit gives up after the exit code 2.
+#[test]
+fn file_that_may_appear_later_is_no_usage_error() {
+    let (fixture, file) = configured(&listen_key());
+    let missing = file.replace(".toml", ".yml");
+    let link = file.replace(".toml", "-link.toml");
+    std::os::unix::fs::symlink(&missing, &link).unwrap();
+    let invalid = write(&fixture, "invalid.yml", "[");
+
+    for verb in ["check", "etcd"] {
+        fixture.expect(1, &[verb, &file, "--config-file", &missing]);
+        fixture.expect(1, &[verb, &link]);
+        fixture.expect(2, &[verb, &file, "--config-file", &invalid]);
+    }
+}
+
 #[test]
 fn check_refuses_file_that_only_unconfined_root_can_read() {
     let (fixture, file) = configured(&listen_key());

@@ -11,6 +11,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{StatVfsMountFlags, statvfs};
 use serde_json::json;
 
 use crate::cli::daemon::Daemon;
@@ -19,6 +20,7 @@ use crate::problem::{Culprit, Problem};
 use crate::runtime::RuntimeDir;
 use crate::stderr_log::log_error;
 use crate::sys::device_tag;
+use crate::untrusted::shell_word;
 use parser::parse;
 pub use parser::{ConfigKey, config_keys};
 
@@ -26,6 +28,12 @@ pub use parser::{ConfigKey, config_keys};
 pub(in crate::cli) const CONFIG_DIR: &str = "/etc/ostrakon";
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// The write permissions of the group and of all other users.
+const OTHERS_WRITE: u32 = 0o022;
+
+/// In a directory with this bit, such as `/tmp`, a user can remove only their own files.
+const STICKY: u32 = 0o1000;
 
 /// The keys that become positional arguments instead of options.
 const DEVICE: &str = "device";
@@ -331,16 +339,36 @@ pub(super) fn entry_exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }
 
+/// Whether anybody but root and this user may write to a file or a directory.
+fn is_open_to_others(found: &fs::Metadata) -> bool {
+    found.mode() & OTHERS_WRITE != 0 || ![0, rustix::process::geteuid().as_raw()].contains(&found.uid())
+}
+
+/// Whether another user could remove or replace the files of this directory.
+fn is_open_directory(directory: &Path) -> std::io::Result<bool> {
+    let found = fs::metadata(directory)?;
+    let is_read_only = statvfs(directory)?.f_flag.contains(StatVfsMountFlags::RDONLY);
+    Ok(is_open_to_others(&found) && found.mode() & STICKY == 0 && !is_read_only)
+}
+
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, String> {
     let named = |error| format!("{}: {error}", path.display());
-    let found = fs::metadata(path).map_err(named)?;
-    // The mode bits are the write permissions of the group and of others.
-    if found.mode() & 0o022 != 0 || ![0, rustix::process::geteuid().as_raw()].contains(&found.uid()) {
-        return Err(format!(
-            "{0}: another user can change this file, and could use it to run any command. Run \
-             `chown root {0}; chmod go-w {0}`",
+    let refusal = |what: &str, open: &Path| {
+        let open = shell_word(open);
+        format!(
+            "{}: another user can change {what}, and could use it to run any command. Run \
+             `chown root {open}; chmod go-w {open}`",
             path.display()
-        ));
+        )
+    };
+
+    let found = fs::metadata(path).map_err(named)?;
+    let directory = std::path::absolute(path).map_err(named)?.with_file_name("");
+    if is_open_to_others(&found) {
+        return Err(refusal("this file", path));
+    }
+    if is_open_directory(&directory).map_err(named)? {
+        return Err(refusal("its directory", &directory));
     }
     if found.len() > FILE_BYTES_MAX {
         return Err(format!(

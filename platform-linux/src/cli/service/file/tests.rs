@@ -346,3 +346,19 @@ fn tables_merge_by_name() {
         ]
     );
 }
+
+#[test]
+fn refuses_a_directory_in_which_others_can_replace_the_file() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let (folder, path) = written(PG.as_bytes(), "");
+    for (mode, is_refused) in [(0o755, false), (0o775, true), (0o757, true), (0o1777, false)] {
+        fs::set_permissions(folder.path(), fs::Permissions::from_mode(mode)).unwrap();
+        let refusal = ServiceFile::find(path.as_os_str()).err();
+        assert_eq!(
+            refusal.is_some_and(|why| why.contains("change its directory")),
+            is_refused,
+            "{mode:o}"
+        );
+    }
+}
