@@ -196,9 +196,8 @@ impl Report<'_> {
         // The indentation matches the nine columns that the level takes below.
         const NEXT_LINE: &str = "\n         ";
 
-        let mut text = self.plan().map(|plan| plan + "\n\n").unwrap_or_default();
-        // Print the worst findings last, so that they stay on screen.
-        for wanted in ["good", "warning", "refusal"] {
+        let mut text = String::new();
+        for wanted in ["refusal", "warning"] {
             for finding in self
                 .findings
                 .iter()
@@ -219,6 +218,13 @@ impl Report<'_> {
                 text.push('\n');
             }
         }
+
+        let passed = self
+            .findings
+            .iter()
+            .filter(|finding| finding.level == Level::Good);
+        text += &format!("good     checks passed: {} (--json lists them)\n", passed.count());
+        text.extend(self.plan().map(|plan| format!("\n{plan}\n")));
 
         text += "\nOnly you can confirm:";
         text.extend(
