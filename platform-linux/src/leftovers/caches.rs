@@ -190,13 +190,13 @@ impl Disks {
         Ok(())
     }
 
-    /// Flushes the caches of these disks and of all network filesystems, and waits for in-flight writes.
-    /// Describes a disk or filesystem that takes too long.
+    /// Flushes the caches of these disks and of the network filesystems that are not `left_out`, and waits for
+    /// in-flight writes. Describes a disk or filesystem that takes too long.
     #[doc(alias = "flush")]
-    pub(crate) fn write_out(&self) -> Option<String> {
+    pub(crate) fn write_out(&self, left_out: &BTreeSet<PathBuf>) -> Option<String> {
         let deadline = Instant::now() + WRITE_TIME;
         self.write_out_by(deadline)
-            .or_else(|| run_all(&mounted::shares(), FLUSH_SHARE, deadline))
+            .or_else(|| run_all(&(&mounted::shares() - left_out), FLUSH_SHARE, deadline))
     }
 
     /// Like [`write_out`](Self::write_out), without the network filesystems.

@@ -21,6 +21,8 @@ pub(crate) struct Footprint<'a> {
     pub(crate) mounted: BTreeSet<Device>,
     /// Further disks that were written to. If one of these paths vanishes, all disks are checked.
     pub(crate) more_disks: Vec<PathBuf>,
+    /// The network filesystems that the program could not write to, and that need no flush.
+    pub(crate) read_only_shares: BTreeSet<PathBuf>,
     pub(crate) units: Option<&'a dyn Units>,
     /// With `None`, the checks for disk errors and lost paths are skipped.
     pub(crate) errors: Option<&'a DiskErrors>,
@@ -82,6 +84,7 @@ impl<'a> Footprint<'a> {
             write_time_max,
             mounted: BTreeSet::new(),
             more_disks: Vec::new(),
+            read_only_shares: BTreeSet::new(),
             units: None,
             errors: None,
             open_device: None,

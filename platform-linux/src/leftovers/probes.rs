@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::disk_sockets::DiskSockets;
@@ -20,10 +20,10 @@ pub(super) trait Probes {
     fn busy(&self, disks: &Disks, volume: &Path) -> Option<String>;
     /// A process that has a disk open for writing, or a stacked device that writes by itself.
     fn writer(&self, disks: &Disks, volume: &Path) -> Option<String>;
-    /// Flushes the disks and all network filesystems (*shares*). The next two do one half each.
-    fn write_out(&self, disks: &Disks) -> Option<String>;
+    /// Flushes the disks and the network filesystems (*shares*) that are not `left_out`. The next two do one half each.
+    fn write_out(&self, disks: &Disks, left_out: &BTreeSet<PathBuf>) -> Option<String>;
     fn write_out_disks(&self, disks: &Disks) -> Option<String>;
-    fn write_out_shares(&self) -> Option<String>;
+    fn write_out_shares(&self, left_out: &BTreeSet<PathBuf>) -> Option<String>;
     /// A failed iSCSI or NBD connection that still has data queued.
     fn unsent(&self) -> Option<String>;
     /// Waits until `write_time_max` has passed since the last disk error.
@@ -52,16 +52,16 @@ impl Probes for ThisHost {
         disks.writer(volume)
     }
 
-    fn write_out(&self, disks: &Disks) -> Option<String> {
-        disks.write_out()
+    fn write_out(&self, disks: &Disks, left_out: &BTreeSet<PathBuf>) -> Option<String> {
+        disks.write_out(left_out)
     }
 
     fn write_out_disks(&self, disks: &Disks) -> Option<String> {
         disks.write_out_disks()
     }
 
-    fn write_out_shares(&self) -> Option<String> {
-        super::write_out_shares(&BTreeSet::new())
+    fn write_out_shares(&self, left_out: &BTreeSet<PathBuf>) -> Option<String> {
+        super::write_out_shares(left_out)
     }
 
     fn unsent(&self) -> Option<String> {

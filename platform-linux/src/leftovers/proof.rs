@@ -220,9 +220,13 @@ impl Check {
                     .or_else(|| host.writer(disks, volume))
                     .map(Leftover::DiskUser)
             }
-            Self::Caches => host.write_out(&footprint.written()).map(Leftover::Write),
+            Self::Caches => host
+                .write_out(&footprint.written(), &footprint.read_only_shares)
+                .map(Leftover::Write),
             Self::DiskCaches => host.write_out_disks(&footprint.written()).map(Leftover::Write),
-            Self::ShareCaches => host.write_out_shares().map(Leftover::Write),
+            Self::ShareCaches => host
+                .write_out_shares(&footprint.read_only_shares)
+                .map(Leftover::Write),
             Self::OpenDevice => footprint.open_device.clone().map(Leftover::OpenDevice),
             Self::Sockets => host.unsent().map(Leftover::Write),
             Self::DiskErrors => host.wait_out(errors?, write_time_max).map(Leftover::Write),

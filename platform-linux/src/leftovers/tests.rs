@@ -127,7 +127,7 @@ impl Probes for FakeHost {
         self.ask("user")
     }
 
-    fn write_out(&self, _: &Disks) -> Option<String> {
+    fn write_out(&self, _: &Disks, _: &BTreeSet<std::path::PathBuf>) -> Option<String> {
         self.ask("cache").or_else(|| self.ask("share"))
     }
 
@@ -135,7 +135,7 @@ impl Probes for FakeHost {
         self.ask("cache")
     }
 
-    fn write_out_shares(&self) -> Option<String> {
+    fn write_out_shares(&self, _: &BTreeSet<std::path::PathBuf>) -> Option<String> {
         self.ask("share")
     }
 

@@ -28,6 +28,7 @@
 //! - `process`, `signal`: the variables and the stop signal of a program.
 //! - `wire`: the messages between node and supervisor.
 //! - [`namespace`]: the mount namespace, and what the program mounts in it.
+//! - `shares`: the network filesystems that are read-only there.
 
 mod holder;
 mod job;
@@ -37,6 +38,7 @@ pub(crate) mod namespace;
 mod process;
 mod runner;
 pub(crate) mod service;
+mod shares;
 mod signal;
 mod stop;
 mod supervisor;
@@ -45,6 +47,7 @@ mod wire;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use clap::ValueEnum;
 use ostrakon_core::platform::time;
 use rustix::fs::Access;
 
@@ -53,6 +56,7 @@ pub(crate) use holder::{Holder, HolderEnd, HolderSocket};
 pub(crate) use keeper::{KEEPER_ARGUMENT, LOCK_SUPERVISOR_ARGUMENT, run_keeper, run_lock_supervisor};
 pub(crate) use process::ProcessSettings;
 pub(crate) use runner::{End, Limit, Runner, RunnerEvent};
+pub(crate) use shares::ReadOnlyShares;
 pub(crate) use signal::AnySignal;
 pub(crate) use wire::{Condition, Ending};
 
@@ -110,6 +114,7 @@ pub(crate) struct ProgramOptions {
     pub namespaces: bool,
     /// Whether the program may open and mount block devices.
     pub block_devices: bool,
+    pub read_only_shares: ReadOnlyShares,
     /// The disks that the program may write to.
     pub disks: Disks,
     /// Whether --on-deposed runs after the program. It may end a writer or a mount that is left.
@@ -137,6 +142,9 @@ impl ProgramOptions {
 pub(crate) fn keep(mut arguments: impl Iterator<Item = OsString>) -> u8 {
     let lock = PathBuf::from(arguments.next().unwrap_or_default());
     let block_devices = arguments.next().is_some_and(|word| word == WITH_BLOCK_DEVICES);
+    let shares = arguments.next().unwrap_or_default();
+    let read_only_shares =
+        ValueEnum::from_str(&shares.to_string_lossy(), false).unwrap_or(ReadOnlyShares::All);
     let signal = arguments.next().unwrap_or_default();
     let signal: AnySignal = signal
         .to_string_lossy()
@@ -146,6 +154,7 @@ pub(crate) fn keep(mut arguments: impl Iterator<Item = OsString>) -> u8 {
     let mode = supervisor::Mode::Service {
         lock: &lock,
         block_devices,
+        read_only_shares,
         signal: signal.signal(),
     };
     supervisor::run(mode, arguments.collect())

@@ -9,6 +9,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -95,6 +96,7 @@ impl Read for Reports<'_> {
 
 impl RunMonitor {
     pub(super) fn run(self, command: Command) {
+        let read_only_shares = self.options.read_only_shares.paths();
         let start = |()| self.start(command).map_err(|error| error.to_string().into());
         let end = match self.drop_caches().and_then(start) {
             Err(NoStart::InUse(why)) => {
@@ -106,7 +108,7 @@ impl RunMonitor {
                 (self.emit)(RunnerEvent::Failed(why));
                 End::InTime
             }
-            Ok((supervisor, before)) => match self.await_exit(supervisor, before) {
+            Ok((supervisor, before)) => match self.await_exit(supervisor, before, read_only_shares) {
                 Ok(end) => end,
                 Err(error) => End::Left(format!("cannot check for leftovers of the program: {error}")),
             },
@@ -282,7 +284,12 @@ impl RunMonitor {
     }
 
     /// Waits for the supervisor to exit, and then checks for leftovers.
-    fn await_exit(&self, mut supervisor: Child, before: Addresses) -> io::Result<End> {
+    fn await_exit(
+        &self,
+        mut supervisor: Child,
+        before: Addresses,
+        read_only_shares: BTreeSet<PathBuf>,
+    ) -> io::Result<End> {
         let RunSummary {
             mut mounted,
             failed,
@@ -315,6 +322,7 @@ impl RunMonitor {
         let footprint = Footprint {
             mounted,
             more_disks: devices,
+            read_only_shares,
             errors: self.disk_errors.as_ref(),
             open_device: is_open.then_some(OpenDevice::Seen),
             addresses: self.may_add_addresses().then_some(AddressesBefore::Known(before)),

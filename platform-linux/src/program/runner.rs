@@ -426,6 +426,7 @@ impl Runner {
             } else {
                 "none"
             })
+            .arg(self.options.read_only_shares.argument())
             .arg(signal.to_string())
             .args(program)
             .env_clear()
@@ -522,6 +523,7 @@ mod tests {
             on_exit: OnExit::Resign,
             device: "/dev/null".into(),
             block_devices: true,
+            read_only_shares: crate::program::ReadOnlyShares::None,
             namespaces: true,
             disks: crate::leftovers::Disks::All,
         };

@@ -33,6 +33,7 @@ use signal_hook::consts;
 
 use super::job::{Job, JobRemainder};
 use super::namespace::{self, Mounts};
+use super::shares::{ReadOnlyShares, ShareGuard};
 use super::stop::{self, SCAN_INTERVAL, Stop, WaitNotice};
 use super::wire::{Ending, Lines, Report, RunDeadline, SupervisorCommand};
 use super::{ProcessSettings, service};
@@ -93,6 +94,7 @@ pub(super) enum Mode<'a> {
         lock: &'a Path,
         /// Whether the program may open and mount block devices.
         block_devices: bool,
+        read_only_shares: ReadOnlyShares,
         /// Asks the program to end.
         signal: Signal,
     },
@@ -143,6 +145,7 @@ struct Supervisor {
     signals: UnixStream,
     /// `None` if the program has no namespaces, or may not mount block devices.
     mounts: Option<Mounts>,
+    share_guard: Option<ShareGuard>,
     /// Whether the program may have mounted a device that `mounts` does not know, or a network
     /// filesystem that does not answer.
     has_unseen_mounts: bool,
@@ -190,17 +193,18 @@ fn has_children() -> bool {
 impl Supervisor {
     fn start(mode: Mode<'_>, command: Vec<OsString>) -> io::Result<Self> {
         let is_for_lock = matches!(mode, Mode::Lock(_));
-        let (socket, block_devices, signal) = match mode {
+        let (socket, block_devices, read_only_shares, signal) = match mode {
             Mode::Service {
                 lock,
                 block_devices,
+                read_only_shares,
                 signal,
             } => {
                 runtime::hold_as_supervisor(lock)?;
                 let socket = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?;
-                (socket, block_devices, signal)
+                (socket, block_devices, read_only_shares, signal)
             }
-            Mode::Lock(socket) => (socket, true, Signal::KILL),
+            Mode::Lock(socket) => (socket, true, ReadOnlyShares::None, Signal::KILL),
         };
 
         let (signals, written) = UnixStream::pair()?;
@@ -213,10 +217,12 @@ impl Supervisor {
         }
         signal_hook::low_level::pipe::register(consts::SIGCHLD, written)?;
 
+        let mut share_guard = None;
         let mounts = if is_pid_one() {
             // If the node dies, the kernel kills this process, and with it the whole namespace.
             rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
             namespace::enter_mount_namespace(block_devices)?;
+            share_guard = ShareGuard::start(read_only_shares)?;
             if block_devices {
                 Some(Mounts::of_this_namespace()?)
             } else {
@@ -242,6 +248,7 @@ impl Supervisor {
             lines: Lines::default(),
             signals,
             mounts,
+            share_guard,
             has_unseen_mounts: false,
             deadline: RunDeadline::ENDLESS,
             phase: Phase::NotStarted,
@@ -493,9 +500,8 @@ impl Supervisor {
             PollFd::new(&self.signals, PollFlags::IN),
             PollFd::new(&self.socket, PollFlags::IN),
         ];
-        if let Some(mounts) = &self.mounts {
-            fds.push(mounts.table().changes());
-        }
+        fds.extend(self.mounts.iter().map(|mounts| mounts.table().changes()));
+        fds.extend(self.share_guard.iter().map(|guard| guard.table().changes()));
         if let Phase::Running(Program::Steward(socket)) = &self.phase {
             fds.push(PollFd::new(socket, PollFlags::IN));
         }
@@ -504,10 +510,13 @@ impl Supervisor {
             Err(errno) => return Err(errno.into()),
         }
 
-        // The third entry is the mount table, if there is one.
-        let has_mounted = self.mounts.is_some() && !fds[2].revents().is_empty();
+        // Only a mount table reports this flag.
+        let has_mounted = fds.iter().any(|fd| fd.revents().contains(PollFlags::PRI));
         drop(fds);
         if has_mounted {
+            if let Some(guard) = &mut self.share_guard {
+                guard.protect_new()?;
+            }
             self.report_mounts()?;
         }
 

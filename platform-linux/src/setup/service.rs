@@ -34,6 +34,7 @@ pub(super) fn examine(
         namespaces: false,
         // With a lease and no watchdog, nothing could stop a disk write after the lease has expired.
         block_devices: !options.is_lease_alone(),
+        read_only_shares: super::advice::read_only_shares(options),
         disks: options.disks(),
         has_deposed_hook: options.hooks().deposed.is_some(),
         service: Service {

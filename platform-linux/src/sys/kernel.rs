@@ -399,7 +399,13 @@ struct MountAttributes {
     user_namespace: u64,
 }
 
+const MOUNT_ATTR_RDONLY: u64 = 1;
 const MOUNT_ATTR_NODEV: u64 = 4;
+
+/// Makes this mount read-only, but not its filesystem. Needs Linux 5.12.
+pub(crate) fn forbid_writes(mount_point: &CStr) -> io::Result<()> {
+    set_mount(mount_point, 0, MOUNT_ATTR_RDONLY, 0)
+}
 
 /// Forbids opening devices on this mount and on all mounts below it. Needs Linux 5.12.
 pub(crate) fn forbid_devices(mount_point: &CStr) -> io::Result<()> {

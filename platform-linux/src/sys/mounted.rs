@@ -46,11 +46,14 @@ pub(crate) fn is_shared_type(kind: &str) -> bool {
     SHARED.contains(&kind)
 }
 
-pub(crate) fn shares_in(table: &MountTable) -> BTreeSet<PathBuf> {
-    let counts = |mount: &&Mount| is_shared_type(&mount.kind) && mount.filesystem_has("rw");
+pub(crate) fn is_writable_share(mount: &Mount) -> bool {
+    is_shared_type(&mount.kind) && mount.filesystem_has("rw")
+}
+
+fn shares_in(table: &MountTable) -> BTreeSet<PathBuf> {
     table
         .iter()
-        .filter(counts)
+        .filter(|mount| is_writable_share(mount))
         .map(|mount| mount.path.clone())
         .collect()
 }

@@ -1,10 +1,9 @@
-//! Preflight checks of the service's environment on this host: privileges, tools, health checks,
-//! address conflicts and network shares.
+//! Preflight checks of the service's environment on this host: privileges, tools, health checks
+//! and address conflicts.
 
 use crate::fence::FenceEffect;
 use crate::program::service::Launch;
 use crate::setup::{Findings, Hazard, Level, Options, Setup, Topic, rules};
-use crate::sys::mounted;
 
 /// Checks that the service cannot keep running after this host is fenced.
 pub(super) fn reach_of_fence(options: &Options, findings: &mut Findings) {
@@ -185,54 +184,6 @@ pub(in crate::setup) fn address_conflicts(options: &Options, findings: &mut Find
             );
         }
     }
-}
-
-/// Checks the mounted network filesystems, whose writes can delay or outlast a stop.
-pub(super) fn shares(options: &Options, findings: &mut Findings) {
-    if !options.has_workload() {
-        return;
-    }
-
-    let table = options.root.mounts();
-    let mut about = findings.about(Topic::Shares);
-    let mut shares = mounted::shares_in(&table);
-    shares.retain(|share| {
-        !options
-            .hidden_directories
-            .iter()
-            .any(|hidden| share.starts_with(hidden))
-    });
-
-    for share in table.iter().filter(|mount| shares.contains(&mount.path)) {
-        let path = share.path.display();
-        let hide = format!(
-            "If the service does not use the share, mount it read-only, or add TemporaryFileSystem={path}:ro \
-             to ostrakon's unit"
-        );
-        if options.is_lease_alone() {
-            about.hazard(
-                Hazard::NetworkShare,
-                format!("the kernel could write to the share {path} after the lease expires"),
-                format!("{hide}. Otherwise add --watchdog"),
-            );
-        } else if share.filesystem_has("soft") || share.filesystem_has("softerr") {
-            about.hazard(
-                Hazard::NetworkShare,
-                format!("the share {path} is soft-mounted, so writes may outlive the service"),
-                format!("{hide}. Otherwise mount it with `hard`"),
-            );
-        } else {
-            about.warn(
-                format!(
-                    "stopping the service waits for the share {path}, so this host is fenced if the \
-                    file server is down"
-                ),
-                format!("{hide}. Otherwise add RequiresMountsFor={path}"),
-            );
-        }
-    }
-
-    about.otherwise("stopping the service does not depend on a network filesystem");
 }
 
 pub(super) fn metrics(options: &Options, findings: &mut Findings) {

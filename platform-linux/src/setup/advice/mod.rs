@@ -4,18 +4,21 @@
 //! - `paths`, `storage`, `content`: storage paths, write caches and schedulers, and the data disks' contents.
 //! - `boot_order`: mounts and iSCSI logins that are not retried.
 //! - `machine`: identity, watchdog, suspend and virtualization.
-//! - `environment`: the privileges, tools and network shares that affect the service.
+//! - `environment`: the privileges and tools that affect the service.
+//! - `shares`: network filesystems.
 
 mod boot_order;
 mod content;
 mod environment;
 mod machine;
 mod paths;
+mod shares;
 mod storage;
 
 pub(super) use content::{examine as disk_contents, mountable};
 pub(super) use environment::{address_conflicts, tools};
 pub(super) use paths::{below, bottom_disks, has_iscsi, stop_obstacle};
+pub(super) use shares::read_only as read_only_shares;
 pub(super) use storage::{scheduler, write_caches};
 
 use super::{Findings, Options, Setup};
@@ -42,7 +45,7 @@ pub(super) fn risks(options: &Options, findings: &mut Findings) {
     environment::commands(options, findings);
     machine::identity(options, findings);
     environment::reach_of_fence(options, findings);
-    environment::shares(options, findings);
+    shares::examine(options, findings);
 }
 
 /// The checks that need a system tool to find a risk.
@@ -69,7 +72,7 @@ pub(super) fn hazards(options: &Options, findings: &mut Findings) {
     machine::sleep(options, findings);
     machine::watchdog(options, findings);
     environment::reach_of_fence(options, findings);
-    environment::shares(options, findings);
+    shares::examine(options, findings);
 }
 
 /// The checks of which startup reports only the hazards: they read disks, run other programs, or would be noise at every
@@ -88,7 +91,7 @@ pub(super) fn from_probes(setup: &Setup, findings: &mut Findings) {
         environment::tools(options, findings);
         environment::commands(options, findings);
         environment::health(options, findings);
-        environment::shares(options, findings);
+        shares::examine(options, findings);
     }
     boot_order::share(options, findings);
     environment::metrics(options, findings);

@@ -348,7 +348,7 @@ fn socket_that_nothing_starts_is_harmless() {
 fn share_that_the_unit_cannot_see_is_harmless() {
     let host = Host::new();
     host.sh("mounted /home/a nfs4 rw,soft; says systemctl 'LoadState=loaded\\nTemporaryFileSystem=/home:ro'");
-    let mut options = host.options(SERVICE);
+    let mut options = host.options(HOOKS);
     assert_eq!(refused(options.clone()), ["network-share"]);
 
     let unit = OwnUnit::new(

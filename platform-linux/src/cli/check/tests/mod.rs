@@ -21,6 +21,7 @@ use crate::setup::Options;
 use crate::sys::root::Root;
 
 /// A voter with a service and a data disk. `@` stands for the directory.
+const HOOKS: &str = "--fence script:true --disk @/dev/sdb --on-elected true --on-deposed true";
 const SERVICE: &str = "--fence script:true --disk @/dev/sdb -- true";
 
 /// The findings besides hazards that must also come and go in a running voter's report.

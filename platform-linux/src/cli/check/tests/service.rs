@@ -92,10 +92,10 @@ fn checks_network_shares() {
     for (finding, line, options) in [
         (
             "hazard network-share: after the lease",
-            "--fence lease -- true",
+            "--fence lease --on-elected true --on-deposed true",
             "hard",
         ),
-        ("hazard network-share: is soft", SERVICE, "soft"),
+        ("hazard network-share: is soft", HOOKS, "soft"),
         ("warning shares: server is down", SERVICE, "hard"),
     ] {
         host.changes(
@@ -105,6 +105,25 @@ fn checks_network_shares() {
             "mounted /home nfs4 ro",
         );
     }
+}
+
+#[test]
+fn program_with_namespaces_starts_beside_an_unsafe_share() {
+    if !crate::program::namespace::are_granted().unwrap() {
+        return ostrakon_harness::skipped::note("a read-only share", "no namespaces, which take root");
+    }
+
+    let host = Host::new();
+    host.sh("mounted /home cifs rw,soft");
+    for line in [SERVICE, "--fence lease -- true"] {
+        host.expect(true, "warning shares: sees /home as read-only", line);
+        host.expect(false, "hazard network-share: ", line);
+    }
+    host.expect(
+        false,
+        "warning shares: as read-only",
+        &format!("--accept-hazard network-share {SERVICE}"),
+    );
 }
 
 #[test]
