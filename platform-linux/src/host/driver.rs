@@ -36,7 +36,9 @@ use super::rejoin::Rejoin;
 use super::store;
 use super::system::{EVENTS_MAX, LINK, LockedDevice, System, WAKER};
 use super::waits::{WaitContext, WaitReporter};
-use super::{DeviceHandle, HeapMemory, Hooks, HostEvent, HostOptions, LoopExtension, Notice, Order};
+use super::{
+    BootWait, DeviceHandle, HeapMemory, Hooks, HostEvent, HostOptions, LoopExtension, Notice, Order,
+};
 use crate::disk::{BlockIo, Caching, Pool};
 use crate::fence::{Fencer, Trial};
 use crate::net::{Net, reporter};
@@ -86,6 +88,7 @@ impl<S: Service> Host<S> {
             claim,
             memory,
             means: fence_config,
+            boot_wait,
             orders,
             program,
             guard,
@@ -228,6 +231,7 @@ impl<S: Service> Host<S> {
             last_disk_error: None,
             waits: WaitReporter::default(),
             fence_log: FenceLog::default(),
+            boot_wait,
             ended: None,
         };
 
@@ -529,6 +533,7 @@ impl<'a> Driver<'a> {
         }
 
         let steered_at = self.run_extension(extension, mount);
+        self.system.apply_boot_wait(mount);
         if let Some(mirror) = &mut self.system.mirror {
             mirror.turn(mount);
         } else if let (Some(finder), Some((leader, _))) = (&self.system.finder, mount.connected_to()) {
@@ -605,6 +610,7 @@ impl<'a> Driver<'a> {
                 && !system.tasks.is_active(),
             disk_error: system.last_disk_error.as_deref(),
             view: mount.super_view(),
+            last_leader: system.boot_wait.as_ref().and_then(BootWait::awaited),
         };
 
         if let Some(waiting) = system.waits.due(clock::now(), &context) {

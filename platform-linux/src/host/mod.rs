@@ -9,6 +9,7 @@
 //! - [`Host`] (in `driver`): the loop. It drives core's `Mount` through the `Platform` trait.
 //! - `embedded`: a plain (non-voting) client that another program's event loop drives.
 //! - `system`: the loop's I/O resources and state.
+//! - `BootWait`: lets the last leader go first after a power failure.
 //! - `cpu_share`: short pauses during long work at real-time priority.
 //! - `DeviceHandle`: the mount's device, for other threads.
 //! - `mirror`: the devices and the replication link in replicated mode.
@@ -22,6 +23,7 @@
 //! - `HeapMemory`: memory for a leader's clients.
 //! - `with_store`: the leader's key-value store, and its memory.
 
+mod boot_wait;
 mod commands;
 mod component;
 mod cpu_share;
@@ -44,6 +46,7 @@ mod system;
 mod waits;
 mod watchdog;
 
+pub(crate) use boot_wait::{BootWait, last_leader};
 pub use commands::{Order, Orders};
 pub(crate) use component::{Copies, CopyStanding, Fill, Part};
 pub(crate) use device_handle::DeviceHandle;

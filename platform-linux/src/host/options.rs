@@ -4,7 +4,7 @@ use std::io;
 
 use ostrakon_core::platform::config::Config;
 
-use super::{Guard, HeapMemory, Heartbeat, HookCommands, Orders};
+use super::{BootWait, Guard, HeapMemory, Heartbeat, HookCommands, Orders};
 use crate::disk::{DeviceFile, Hold};
 use crate::fence::FenceConfig;
 use crate::offline::Volume;
@@ -29,6 +29,8 @@ pub struct HostOptions {
     pub memory: HeapMemory,
     /// A voter's fencing configuration.
     pub(crate) means: Option<FenceConfig>,
+    /// Delays a voter's candidacy after a power failure.
+    pub(crate) boot_wait: Option<BootWait>,
     /// Commands from other threads.
     pub orders: Orders,
     /// A program to run while this mount leads. Setting it opts in to running this executable again as the
@@ -70,6 +72,7 @@ impl HostOptions {
             heartbeat: None,
             memory: HeapMemory::none(),
             means: None,
+            boot_wait: None,
             program: None,
             guard: None,
         })

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use mio::{Events, Poll, Token};
 use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::mount::{Leadership, Mount, Remains};
+use ostrakon_core::mount::{Eagerness, Leadership, Mount, Remains};
 use ostrakon_core::platform::disk::DiskRequest;
 use ostrakon_core::platform::event::Unmounted;
 use ostrakon_core::platform::fence::FenceOutcome;
@@ -24,7 +24,7 @@ use super::leader_tasks::{LeaderTasks, MountRequest};
 use super::mirror::{MirrorDriver, SuperblockFinder, Wake};
 use super::rejoin::Rejoin;
 use super::waits::WaitReporter;
-use super::{Guard, HostEvent, Notice, Order, Orders};
+use super::{BootWait, Guard, HostEvent, Notice, Order, Orders};
 use crate::clock;
 use crate::disk::{AlignedBuffer, BlockIo, DeviceFile, IoError, Outcome, Plain, Pool, Writing};
 use crate::fence::{Fenceability, Fencer, How, Trial};
@@ -114,6 +114,7 @@ pub(super) struct System {
     pub(super) device: Arc<LockedDevice>,
     pub(super) fencer: Option<Fencer>,
     pub(super) fence_log: FenceLog,
+    pub(super) boot_wait: Option<BootWait>,
     /// The periodic self-test of the fence agents.
     pub(super) fence_self_test: Option<Trial>,
     pub(super) tasks: LeaderTasks,
@@ -238,6 +239,18 @@ impl System {
         self.tasks.step_down = StopKind::Planned;
         mount.resign_within(clock::now(), self.planned_step_down_time);
         self.program_changed = true;
+    }
+
+    /// Keeps this voter from becoming a candidate while it waits for the last leader. That overrides the priority
+    /// which the loop's extension sets in each turn.
+    pub(super) fn apply_boot_wait<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
+        let now = clock::now();
+        if let Some(wait) = self.boot_wait.take_if(|wait| wait.is_over(now, mount)) {
+            wait.end();
+        }
+        if self.boot_wait.as_ref().and_then(BootWait::awaited).is_some() {
+            mount.set_eagerness(Eagerness::Unwilling);
+        }
     }
 
     /// After a lost reservation key: when to force the unmount, so that the node can register again.
@@ -446,6 +459,7 @@ impl System {
             } else {
                 self.waits.next_deadline()
             },
+            self.boot_wait.as_ref().and_then(|wait| wait.next_deadline(now)),
             self.rejoins_at(),
             self.lease_until,
             Some(self.kill_deadline).filter(|&at| at > now),

@@ -10,6 +10,7 @@ use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_core::superblock::{SuperError, SuperView};
 
 use super::Occasion;
+use super::boot_wait::AwaitedLeader;
 
 /// Delay of the first report. A normal failover takes less.
 const FIRST_REPORT_DELAY: Duration = Duration::from_secs(10);
@@ -30,6 +31,15 @@ pub enum Wait {
         victim: Ballot,
         /// Number of tries. 0 if this host has no way to fence the leader.
         attempts: u32,
+    },
+    /// This host has just booted, and lets the last leader go first.
+    LastLeader {
+        /// That leader.
+        ballot: Ballot,
+        /// Its address.
+        addr: SocketAddr,
+        /// When the wait ends.
+        until: Instant,
     },
     /// Too few voters can use the device.
     Votes {
@@ -77,6 +87,7 @@ pub(super) struct WaitContext<'a> {
     pub(super) leaving: bool,
     pub(super) disk_error: Option<&'a str>,
     pub(super) view: Option<&'a SuperView>,
+    pub(super) last_leader: Option<AwaitedLeader>,
 }
 
 /// Remembers what a node waits for.
@@ -203,6 +214,13 @@ impl WaitReporter {
         if self.superblock_invalid {
             return Some(Wait::SuperBlock);
         }
+        if let Some(awaited) = situation.last_leader {
+            return Some(Wait::LastLeader {
+                ballot: awaited.entry.ballot,
+                addr: awaited.entry.addr,
+                until: awaited.until,
+            });
+        }
         if self.is_elected {
             return None;
         }
@@ -238,6 +256,7 @@ mod tests {
         leaving: false,
         disk_error: None,
         view: None,
+        last_leader: None,
     };
 
     const VICTIM: Ballot = Ballot {

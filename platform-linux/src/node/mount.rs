@@ -19,8 +19,8 @@ use super::{DiskWait, Node, failed};
 use crate::application::shutdown;
 use crate::disk::{Access, Stack};
 use crate::host::{
-    ExtensionPair, HeapMemory, Heartbeat, Host, HostEvent, HostOptions, MirrorOptions, Notice, Order,
-    StoreNews, with_store,
+    BootWait, ExtensionPair, HeapMemory, Heartbeat, Host, HostEvent, HostOptions, MirrorOptions, Notice,
+    Order, StoreNews, with_store,
 };
 use crate::offline::Volume;
 use crate::offline::reserved::application_label;
@@ -155,7 +155,11 @@ impl Node {
         if let Some(voter) = &mut config.voter {
             voter.linger = self.linger;
         }
+        let fence_config = self.setup.fence_config(id, rid);
         Ok(HostOptions {
+            boot_wait: fence_config
+                .as_ref()
+                .and_then(|config| BootWait::begin(config, &volume)),
             config,
             device: volume.into_device(),
             lock: Some(lock),
@@ -164,7 +168,7 @@ impl Node {
                 Some(_) => HeapMemory::clients(geometry.clients_max),
                 None => HeapMemory::none(),
             },
-            means: self.setup.fence_config(id, rid),
+            means: fence_config,
             orders: self.orders.clone(),
             program: self.setup.program.clone(),
             guard: self.guard.clone(),

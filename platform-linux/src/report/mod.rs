@@ -15,7 +15,7 @@ mod service_gauges;
 mod voter_gauges;
 
 pub(crate) use describe::ballot;
-pub(crate) use describe::{Description, Narrator};
+pub(crate) use describe::{Description, Narrator, describe_boot_wait};
 pub(crate) use metrics::Metrics;
 pub(crate) use notify::Notify;
 pub(crate) use printer::Printer;

@@ -16,6 +16,7 @@
 //! Whoever can write to the directory can fake a node's death, or make `fence-kill` kill processes. So
 //! every path component must belong to root or this user, and be writable by nobody else.
 
+mod boot_wait;
 mod clients;
 mod mirror;
 mod note;

@@ -68,7 +68,7 @@ pub(in crate::cli) enum Command {
         #[arg(long)]
         off: bool,
     },
-    /// Reset a service's failure counts on all hosts.
+    /// Reset a service's failure counts on all hosts, and forget fenced hosts.
     Cleanup {
         #[command(flatten)]
         common: Common,

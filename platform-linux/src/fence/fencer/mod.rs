@@ -71,6 +71,17 @@ impl FenceConfig {
         tried.how
     }
 
+    /// Whether an agent can do more than kill a process.
+    pub(crate) fn has_power_fence(&self) -> bool {
+        !self.agents.iter().all(FenceAgent::is_kill)
+    }
+
+    /// Whether this leader ran neither on this kernel, nor on an earlier boot of this host.
+    pub(crate) fn is_on_another_machine(&self, leader: &LogEntry) -> bool {
+        self.own.boot.differs_from(&leader.boot)
+            && local_victim::classify(self, leader) == VictimState::Unknown
+    }
+
     pub(crate) fn chain(&self) -> Chain<'_> {
         Chain::new(&self.agents, self.map.as_ref())
     }
@@ -237,10 +248,10 @@ impl Fencer {
     pub(crate) fn of_node(config: FenceConfig, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
         // `status` would otherwise blame this mount for the failures of the one before.
         config.runtime.forget_unfenced(config.volume);
-        let supervisor = if config.agents.iter().all(FenceAgent::is_kill) {
-            Supervisor::None
-        } else {
+        let supervisor = if config.has_power_fence() {
             Supervisor::Node
+        } else {
+            Supervisor::None
         };
         Self {
             supervisor,

@@ -4,6 +4,7 @@ use ostrakon_core::platform::time::{Instant, earliest};
 
 use super::HealthMonitor;
 use super::ports::Knocks;
+use super::unreturned::UnreturnedHosts;
 use crate::host::{HostEvent, LoopExtension, Order, Steering};
 use crate::placement::roster::Role;
 use crate::placement::{Member, NodeService, VoterMount};
@@ -43,6 +44,7 @@ impl VoterExtension<'_> {
 impl LoopExtension<NodeService> for VoterExtension<'_> {
     fn hear(&mut self, event: &HostEvent) -> bool {
         self.health.fence_devices.handle_event(event);
+        self.health.unreturned.handle_event(event);
         if self.health.cloned_disk.handle_event(event) {
             return true;
         }
@@ -63,8 +65,14 @@ impl LoopExtension<NodeService> for VoterExtension<'_> {
             steering = member.decide(now, mount, acts, self.health.roster.as_ref());
             if std::mem::take(&mut member.wants_recheck) {
                 self.health.self_check.forget();
+                self.health.unreturned = UnreturnedHosts::default();
             }
         }
+
+        self.health.own.fenced_hosts = self
+            .health
+            .unreturned
+            .poll(now, mount, self.health.roster.as_ref());
 
         self.health.poll_fence_devices(now, mount, self.member.as_deref());
         let own = self.health.turn(now, mount, self.member.as_deref_mut(), acts);

@@ -33,6 +33,7 @@ mod own_clients;
 mod ports;
 mod powered_off;
 mod space;
+mod unreturned;
 mod write_proof;
 
 use std::sync::Arc;
@@ -59,6 +60,7 @@ use self::handback::Handback;
 use self::handover::{HandoverTimer, Successor};
 use self::ports::{Knocks, PortProbes, ProbeListener};
 use self::space::{HistoryDrops, SpaceMonitor};
+use self::unreturned::UnreturnedHosts;
 use super::exchange::Exchange;
 use super::network::{Network, NetworkState, lost_link};
 use super::outage::OutageWatch;
@@ -103,6 +105,7 @@ pub(crate) struct HealthMonitor {
     /// Which voter cannot reach this host, and the remedy.
     port_fault: Option<String>,
     departures: DepartureWatch,
+    unreturned: UnreturnedHosts,
     fence_devices: FenceDevices,
     handback: Handback,
     handover: HandoverTimer,
@@ -151,6 +154,7 @@ impl HealthMonitor {
     ) -> Self {
         Self {
             departures: DepartureWatch::default(),
+            unreturned: UnreturnedHosts::default(),
             fence_devices: FenceDevices::new(check.clone(), orders),
             self_check: SelfCheck::new(check, orders),
             network,

@@ -115,6 +115,9 @@ pub(crate) struct Voter {
     /// The names of the hazards that this host has, and that its operator has accepted.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) accepted_hazards: BTreeSet<String>,
+    /// The addresses of the voters that it has fenced, and that have not returned.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) fenced_hosts: BTreeSet<SocketAddr>,
     /// The index in `risks` of the finding that is also in `unfit`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unfit_risk: Option<usize>,
@@ -232,6 +235,7 @@ impl Voter {
             gateway: None,
             risks: Vec::new(),
             accepted_hazards: BTreeSet::new(),
+            fenced_hosts: BTreeSet::new(),
             unfit_risk: None,
             fence_timeout_ms: None,
             listens: false,

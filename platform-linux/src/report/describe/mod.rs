@@ -10,6 +10,8 @@ mod released_events;
 mod store;
 mod waiting;
 
+pub(crate) use waiting::describe_boot_wait;
+
 use std::net::SocketAddr;
 
 use ostrakon_core::format::ids::{Ballot, Rid, VolumeId};

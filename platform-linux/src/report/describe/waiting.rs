@@ -1,10 +1,14 @@
 //! The `waiting` event, which explains why a node makes no progress: what it waits for, what the operator
 //! can do, and during shutdown, how to force an exit.
 
+use std::net::SocketAddr;
+
 use ostrakon_core::format::ids::Ballot;
+use ostrakon_core::platform::time::Instant;
 use serde_json::json;
 
 use super::{Description, new_description};
+use crate::clock;
 use crate::host::{AwaitedRequest, CANDIDATE_REPORT_DELAY, Wait, Waiting};
 
 pub(super) fn describe(waiting: &Waiting) -> Description {
@@ -41,6 +45,11 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
                     victim.rid
                 ),
             },
+        ),
+        Wait::LastLeader { ballot, addr, until } => (
+            "last_leader",
+            json!({ "victim_rid": ballot.rid.to_string(), "victim_term": ballot.term.0 }),
+            describe_boot_wait("DEVICE", *ballot, *addr, *until),
         ),
         Wait::Votes { votes, needed } => (
             "votes",
@@ -105,6 +114,16 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
     fields.insert("message".to_owned(), json!(description.text));
     fields.extend(about.as_object().cloned().unwrap_or_default());
     description
+}
+
+/// Why this host is no candidate before `until`. `target` is the argument by which commands name the cluster.
+pub(crate) fn describe_boot_wait(target: &str, leader: Ballot, addr: SocketAddr, until: Instant) -> String {
+    let seconds = until.since(clock::now()).as_millis_ceil().div_ceil(1000);
+    format!(
+        "the last leader at {addr} may still be booting, so this host waits up to {seconds} s more before it fences \
+         that host. If that host is off and stays off, run `ostrakon fence {target} {leader} --confirmed` here to end \
+         the wait. A false confirmation can cause split brain"
+    )
 }
 
 /// The `waiting` event for a fence request of `predecessor` that may still take effect.

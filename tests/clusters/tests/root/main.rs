@@ -15,6 +15,7 @@ mod in_flight;
 mod leftovers;
 mod mounts;
 mod network;
+mod power_failure;
 mod recipes;
 mod replica_storage;
 mod service;

@@ -239,6 +239,7 @@ impl Health<'_> {
         advice.extend(missing.iter().flatten().filter(|cell| *cell != NO_VALUE).map(|host| {
             format!("{host}: not connected to the leader. Check its power, network and disk, and that ostrakon runs there")
         }));
+        advice.extend(self.unreturned_hosts(&view));
         advice.extend(self.other_leaders.iter().map(|addr| {
             format!(
                 "{addr} also claims to be the leader. If this persists, the hosts have different \
@@ -304,6 +305,28 @@ impl Health<'_> {
             .chain(self.device_advice.clone())
             .map(|line| complete_for(self.name, &line))
             .collect()
+    }
+
+    /// One finding for each host that was fenced and is still missing.
+    fn unreturned_hosts(&self, view: &ClusterView<'_>) -> Vec<String> {
+        let mut lines = Vec::new();
+        for &host in &view.hosts {
+            let name = view.name_of(host);
+            let removal = if view.has_service() {
+                "run `ostrakon cleanup NAME`"
+            } else {
+                "this finding ends after a day"
+            };
+            for &addr in host.voter.into_iter().flat_map(|voter| &voter.fenced_hosts) {
+                if view.hosts.iter().all(|other| other.addr() != Some(addr)) {
+                    lines.push(format!(
+                        "{addr}: {name} has fenced this host, and it has not returned. Power it on, or restart \
+                         ostrakon there. If it is gone for good, {removal}"
+                    ));
+                }
+            }
+        }
+        lines
     }
 
     /// The findings about one host. Several fields of its reports can name the same cause, so later steps
@@ -469,6 +492,10 @@ fn failover_advice(failover: PendingFailover) -> String {
             "repair the cause of the fence failure above; this host keeps retrying. Or power off the host at \
              {}, and confirm that with the command above",
             victim.addr
+        ),
+        PendingFailover::BootWait(leader, _) => format!(
+            "power on the host at {}, or wait. Either way, no command is needed",
+            leader.addr
         ),
         PendingFailover::Elected(candidate) => format!(
             "the host at {} was elected, and must fence its predecessors before it serves. First it may wait \

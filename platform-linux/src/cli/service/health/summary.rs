@@ -4,11 +4,14 @@
 use std::time::Duration;
 
 use ostrakon_core::format::LogEntry;
+use ostrakon_core::platform::time::Instant;
 
 use super::{Health, LeaderStatus};
+use crate::host::last_leader;
 use crate::offline::Region;
 use crate::placement::roster::NoReplyReason;
 use crate::placement::{Activity, Blocker, ClusterView, LeaderReply, Subject};
+use crate::report::describe_boot_wait;
 use crate::runtime::{Found, RuntimeDir};
 use crate::untrusted::{printable, shell_word};
 use crate::{clock, entropy};
@@ -19,6 +22,8 @@ pub(super) enum PendingFailover {
     FenceFails(LogEntry, String),
     /// This candidate has been elected after the leader that the superblock names.
     Elected(LogEntry),
+    /// This host has just booted, and lets this last leader go first until this time.
+    BootWait(LogEntry, Instant),
 }
 
 fn successors(view: &ClusterView<'_>) -> String {
@@ -90,15 +95,22 @@ impl Health<'_> {
 
         let volume = self.volume.state().volume;
         let runtime = RuntimeDir::default_dir();
+        // A note counts only while a voter still runs on this host. The random rid matches no node, so
+        // `neighbour` excludes none.
+        let has_voter = runtime.neighbour(volume, entropy::rid()).is_some();
+        if has_voter
+            && let Some(until) = runtime.boot_wait_end(volume)
+            && clock::now() < until
+            && let Some(leader) = last_leader(&self.volume)
+        {
+            return Some(PendingFailover::BootWait(leader, until));
+        }
+
         // These are the elected leaders that may still write, oldest first.
         let live_entries = Region::read(&self.volume).live_entries(self.volume.view().silent_up_to());
         let mut victims = live_entries.values().filter(|entry| !entry.fence_confirmed);
         match victims.find_map(|victim| Some((victim, runtime.unfenced(volume, victim.ballot)?))) {
-            // A recorded fence failure counts only while a voter still runs on this host. The random rid
-            // matches no node, so `neighbour` excludes none.
-            Some((&victim, why)) if runtime.neighbour(volume, entropy::rid()).is_some() => {
-                Some(PendingFailover::FenceFails(victim, why))
-            }
+            Some((&victim, why)) if has_voter => Some(PendingFailover::FenceFails(victim, why)),
             // A second entry means that a successor was elected, and has not yet replaced its predecessor.
             _ if live_entries.len() > 1 => live_entries
                 .into_values()
@@ -134,6 +146,9 @@ impl Health<'_> {
                 shell_word(self.name),
                 victim.ballot
             ),
+            (Some(PendingFailover::BootWait(leader, until)), _) => {
+                describe_boot_wait(&shell_word(self.name), leader.ballot, leader.addr, until)
+            }
             (Some(PendingFailover::Elected(_)), LeaderStatus::Unresponsive(addr)) => {
                 format!("the leader at {addr} does not respond, and a failover has begun but not finished")
             }
