@@ -84,6 +84,11 @@ pub(super) fn is_secret(key: &str) -> bool {
     is_about_secret(&key) && !["script", "file", "path"].iter().any(|end| key.ends_with(end))
 }
 
+/// Whether a parameter names a file or a program from which the agent gets a secret.
+pub(super) fn locates_secret(key: &str) -> bool {
+    is_about_secret(&normalize(key)) && !is_secret(key)
+}
+
 fn is_about_secret(key: &str) -> bool {
     let letters = key.replace(['_', '.'], "");
     SECRET_FRAGMENTS.iter().any(|fragment| letters.contains(fragment))

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use super::keys::is_secret;
+use super::keys::{is_secret, locates_secret};
 use crate::untrusted::printable;
 
 /// What a message shows in place of a secret.
@@ -19,18 +19,34 @@ const QUOTING: [char; 3] = ['\\', '\'', '"'];
 /// a URL may have a token.
 const LOCATION_ENDINGS: [&str; 3] = ["dir", "stdin", "url"];
 
-/// The [`spellings`] of a fence map's secret values.
+/// What a fence map shows of its secrets.
 #[derive(Clone, Default)]
-pub(super) struct Secrets(Arc<BTreeSet<String>>);
+pub(super) struct Secrets {
+    /// The [`spellings`] of its secret values.
+    known: Arc<BTreeSet<String>>,
+    /// Whether an agent gets a secret from a script or a file. No redaction can find that one.
+    has_unknown: bool,
+}
 
 impl Secrets {
     pub(super) fn among<'a>(pairs: impl Iterator<Item = &'a (String, String)>) -> Self {
+        let pairs: Vec<_> = pairs.collect();
         // Agents remove the blanks around a value.
-        let values = pairs
+        let values = (pairs.iter())
             .flat_map(|(key, value)| [is_secret(key).then_some(value.trim()), password_in_url(value)])
             .flatten()
             .filter(|value| !value.is_empty());
-        Self(Arc::new(values.flat_map(spellings).collect()))
+
+        Self {
+            known: Arc::new(values.flat_map(spellings).collect()),
+            has_unknown: pairs.iter().any(|(key, _)| locates_secret(key)),
+        }
+    }
+
+    /// Whether an agent that has read `input` may print a secret that [`redact`](Self::redact) would miss.
+    pub(super) fn may_miss(&self, input: &str) -> bool {
+        let mut keys = input.lines().filter_map(|line| Some(line.split_once('=')?.0));
+        self.has_unknown || keys.any(locates_secret)
     }
 
     /// Replaces each secret in a line that was escaped with [`printable`], also if it is quoted or part of a URL.
@@ -38,7 +54,7 @@ impl Secrets {
         // Mark first and replace last, because one secret may overlap another.
         let mut is_hidden = vec![false; line.len()];
         let views = [View::of(line, false), View::of(line, true)];
-        for secret in self.0.iter() {
+        for secret in self.known.iter() {
             let unquoted = secret.replace(QUOTING, "");
             // The views omit quoting characters, so a secret that has only those is matched literally.
             if unquoted.is_empty() {

@@ -62,11 +62,15 @@ fn is_interruption(error: &AgentError) -> bool {
     match error {
         AgentError::TimedOut { .. } => true,
         // The ClusterLabs library has its own timeout for the commands that it runs.
-        AgentError::Refused { status, stderr, .. } => {
+        AgentError::Refused {
+            status,
+            reports_timeout,
+            ..
+        } => {
             status
                 .code()
                 .is_none_or(|code| INTERRUPTED_EXIT_CODES.contains(&code))
-                || stderr.contains("timed out")
+                || *reports_timeout
         }
         AgentError::Start { .. } => false,
     }

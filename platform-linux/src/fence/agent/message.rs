@@ -19,9 +19,16 @@ const NOISE: [&str; 3] = [
 /// The length of the time that begins their lines, as in `2024-01-31 23:59:59,999 `.
 const TIMESTAMP_BYTES: usize = 24;
 
+const WITHHELD: &str =
+    "withheld, because it may have a password from a script or file. Run the agent by hand";
+
 /// The message of an agent that has read `input`. It is shortened last, because redaction would miss half a
 /// password.
 pub(super) fn of(output: &Output, input: &str, secrets: &Secrets) -> String {
+    if secrets.may_miss(input) {
+        return WITHHELD.to_owned();
+    }
+
     let mut lines: Vec<_> = output
         .last_lines()
         .filter(|line| !NOISE.iter().any(|noise| line.contains(noise)))
@@ -30,6 +37,11 @@ pub(super) fn of(output: &Output, input: &str, secrets: &Secrets) -> String {
         .collect();
     lines.reverse();
     shorten(&lines.join(" / "), CHARS_MAX)
+}
+
+pub(super) fn reports_timeout(output: &Output) -> bool {
+    let mut lines = output.last_lines();
+    lines.any(|line| line.contains("timed out"))
 }
 
 fn without_timestamp(line: &str) -> &str {

@@ -128,6 +128,8 @@ pub(crate) enum AgentError {
         status: ExitStatus,
         /// The agent's stderr.
         stderr: String,
+        /// Whether the agent says that one of its own commands has timed out.
+        reports_timeout: bool,
     },
     /// The agent took too long, and was killed if this user may do that.
     TimedOut {
@@ -150,6 +152,7 @@ impl fmt::Display for AgentError {
                 agent,
                 status,
                 stderr,
+                ..
             } => {
                 let how = child::describe(*status);
                 (
@@ -409,6 +412,7 @@ impl FenceAgent {
                 agent,
                 status,
                 stderr,
+                reports_timeout: message::reports_timeout(&output),
             },
             None => AgentError::TimedOut {
                 agent,

@@ -92,6 +92,42 @@ fn echoed_agent_parameters_are_redacted() {
 }
 
 #[test]
+fn output_is_withheld_if_a_password_comes_from_a_script_or_file() {
+    let script = Script::new("echo 'snmpwalk -A hunter2: Connection timed out' >&2; exit 1");
+    for key in [
+        "password_script",
+        "passwd-script",
+        "snmp_priv_passwd_script",
+        "token_file",
+    ] {
+        let pair = (key.to_owned(), "/ask".to_owned());
+        let agent = script.agent();
+        let in_map = agent.run_command(
+            agent.command(),
+            "",
+            &Secrets::among([&pair].into_iter()),
+            LIMIT,
+            None,
+        );
+
+        for error in [in_map.map(drop), agent.run(&format!("{key}=/ask\n"), LIMIT)].map(Result::unwrap_err) {
+            let text = error.to_string();
+            assert!(
+                text.contains("exit code 1") && !text.contains("hunter2"),
+                "{text}"
+            );
+            assert!(matches!(
+                error,
+                AgentError::Refused {
+                    reports_timeout: true,
+                    ..
+                }
+            ));
+        }
+    }
+}
+
+#[test]
 fn agent_error_survives_noise_and_shortening() {
     let script = Script::new(
         "printf '2024-01-31 23:59:59,999 ERROR: %02000d self-signed certificate\\n' 0 >&2
