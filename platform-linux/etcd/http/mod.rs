@@ -134,7 +134,7 @@ impl Server {
         } else {
             match routes::find(Wire::Grpc, request.uri().path()) {
                 Ok(_) if request.method() != Method::POST => return Box::pin(ready(wrong_method())),
-                Ok(route) => browsers::refuse_web_page(&request, &caller, has_tls)
+                Ok(route) => browsers::refuse_web_page(&request, &caller)
                     .and_then(|()| Call::new(self, caller, route, Wire::Grpc, request.headers())),
                 Err(Unrouted::Unsupported(remedy)) => Err(Error::Unimplemented(remedy)),
                 Err(Unrouted::Unknown) => Err(Error::Unimplemented("unknown etcd v3 method")),
@@ -167,7 +167,7 @@ impl Server {
         let mut response = if request.method() == Method::OPTIONS && origin.is_some() {
             body::full(StatusCode::OK, TEXT, "")
         } else {
-            self.route_http(caller, apis, has_tls, request)
+            self.route_http(caller, apis, request)
                 .await
                 .unwrap_or_else(|error| json::error_response(&error))
         };
@@ -181,7 +181,6 @@ impl Server {
         self: Arc<Self>,
         caller: Caller,
         apis: ServedApis,
-        has_tls: bool,
         request: Request,
     ) -> Result<Response> {
         let path = request.uri().path();
@@ -197,7 +196,7 @@ impl Server {
         match routes::find(Wire::Json, path) {
             Ok(_) if lacking.is_none() && request.method() != Method::POST => Ok(wrong_method()),
             Ok(route) if lacking.is_none() => {
-                browsers::refuse_web_page(&request, &caller, has_tls)?;
+                browsers::refuse_web_page(&request, &caller)?;
                 let call = Call::new(self, caller, route, Wire::Json, request.headers())?;
                 json::handle(call, request).await
             }

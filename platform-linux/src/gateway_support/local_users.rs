@@ -35,7 +35,10 @@ pub fn user_of_client(client: SocketAddr, server: SocketAddr) -> io::Result<u32>
     };
 
     match connection.owner()? {
-        None => Err(io::Error::other("the kernel shows no open socket for it")),
+        None => Err(io::Error::other(
+            "the kernel shows no open socket for it: the client has closed it, a NAT rule has redirected it, or the \
+             module tcp_diag is missing",
+        )),
         Some(uid) if Some(uid) == *UNMAPPED => Err(io::Error::other(
             "its UID is not mapped in the gateway's user namespace",
         )),

@@ -251,16 +251,15 @@ async fn web_page_cannot_call_the_api() {
     for (request, lines, expected) in [
         (json, "Origin: https://page.example", "--cors"),
         (json, "Origin: null", "--cors"),
-        (json, "Host: page.example:2379", "--host-whitelist"),
-        (json, "Host: localhost.page.example", "--host-whitelist"),
+        (
+            json,
+            "Host: page.example:2379\r\nOrigin: http://page.example:2379",
+            "--cors",
+        ),
+        (json, "Host: localhost.localdomain", "dbSize"),
         (
             grpc,
             &format!("{grpc_type}\r\nOrigin: https://page.example"),
-            "grpc-status: 7",
-        ),
-        (
-            grpc,
-            &format!("{grpc_type}\r\nHost: page.example"),
             "grpc-status: 7",
         ),
         (json, "Origin: https://own.example", "dbSize"),
