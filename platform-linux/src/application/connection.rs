@@ -64,44 +64,18 @@ impl Connection {
         Self::join(device, spec, limited(timeout)).inspect_err(|_| report_before_refusal(device, spec))
     }
 
-    /// Joins as a [fenced client](Spec::with_fenced_clients) that writes to these shared `disks`, and waits until
-    /// the leader has registered it. `address` is this host's, as the voters' fence maps list it.
-    ///
-    /// The program must write to shared storage only through [`write_at`](Self::write_at). If all `disks` are
-    /// block devices, the end of its process then proves that its writes have ended, and its host needs no fence.
-    /// Each voter and fenced client reports such proof for its host, so all of them must use the same runtime
-    /// directory.
-    ///
-    /// Fenced clients are **experimental**: keep backups.
-    ///
-    /// # Errors
-    /// As for [`open`](Self::open). Also if a disk cannot be opened, or if this host lacks the address or has
-    /// artificial boot IDs. A failed registration has a [`CallError`] as its inner error. A report can delay the
-    /// error by 2 s.
-    pub fn open_with_disks(
-        device: impl AsRef<Path>,
+    /// Joins as a fenced client. `check_disks` runs once the disks are open, and returns the `io-timeout` that the
+    /// voters must have, if they need to be asked.
+    pub(crate) fn join_fenced(
+        device: &Path,
         spec: Spec,
         address: IpAddr,
         disks: &[impl AsRef<Path>],
         timeout: std::time::Duration,
+        check_disks: impl FnOnce() -> io::Result<Option<Duration>>,
     ) -> io::Result<Self> {
-        let device = device.as_ref();
-        Self::register(device, spec, address.to_canonical(), disks, limited(timeout))
+        Self::register(device, spec, address, disks, limited(timeout), check_disks)
             .inspect_err(|_| report_before_refusal(device, spec))
-    }
-
-    /// Like [`open_with_disks`](Self::open_with_disks), for a program that makes its own writes. One of those could
-    /// outlive it, so **its host is fenced if it ends without a [`close`](Self::close)**.
-    ///
-    /// # Errors
-    /// As for `open_with_disks`.
-    pub fn open_fenced(
-        device: impl AsRef<Path>,
-        spec: Spec,
-        address: IpAddr,
-        timeout: std::time::Duration,
-    ) -> io::Result<Self> {
-        Self::open_with_disks(device, spec, address, &[] as &[&Path], timeout)
     }
 
     fn join(device: &Path, spec: Spec, timeout: Duration) -> io::Result<Self> {
@@ -122,10 +96,12 @@ impl Connection {
         address: IpAddr,
         disks: &[impl AsRef<Path>],
         timeout: Duration,
+        check_disks: impl FnOnce() -> io::Result<Option<Duration>>,
     ) -> io::Result<Self> {
         check_fenceable(spec, address, &Root::default())?;
         let volume = open_owned(device, spec)?;
         let disks = DataDisks::open(disks, volume.device())?;
+        let write_time = check_disks()?;
 
         // Report this host's ended clients to the leader before registering, because the registration
         // may need the entries that they still occupy.
@@ -141,6 +117,10 @@ impl Connection {
             .shared
             .confirm(&ended, timeout)
             .map_err(io::Error::other)?;
+
+        if let Some(needed) = write_time {
+            connection.require_write_time(needed)?;
+        }
 
         let lock = runtime.lock(connection.shared.volume, connection.rid())?;
         lock.set_note(Note::Client, true);
@@ -165,6 +145,27 @@ impl Connection {
         connection.report_in_background();
         shutdown::register(&connection.shared);
         Ok(connection)
+    }
+
+    /// Whichever voter leads reclaims this client's resources after its own `io-timeout`. So the shortest one must
+    /// outlast a write to the data disks.
+    fn require_write_time(&self, needed: Duration) -> io::Result<()> {
+        let answer = self.shared.run(Operation::AskWriteTime, self.timeout);
+        let found = match answer.map_err(io::Error::other)?.try_into() {
+            Ok(bytes) if Duration(u64::from_le_bytes(bytes)) >= needed => return Ok(()),
+            Ok(bytes) => format!(
+                "a voter waits only {} ms",
+                Duration(u64::from_le_bytes(bytes)).as_millis_ceil()
+            ),
+            Err(_) => "the leader does not tell how long the voters wait".to_owned(),
+        };
+
+        let needed_ms = needed.as_millis_ceil();
+        Err(invalid(format!(
+            "hazard short-io-timeout: a write to this client's disks can land for {needed_ms} ms after its fence, but \
+             {found}. Give all voters --io-timeout-ms {needed_ms} or more, and this release. To start despite this \
+             risk, set OSTRAKON_ACCEPT_HAZARD=short-io-timeout"
+        )))
     }
 
     /// Uses this connection for the reports, because a second one would need another slot in the client table.

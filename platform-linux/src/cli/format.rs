@@ -14,6 +14,7 @@ use super::size::parse_size;
 pub(super) use crate::offline::format::describe;
 use crate::offline::format::{Exposed, FormatError, FormatOptions, Leaders, StoreOptions, format_within};
 use crate::offline::store::declaration;
+use crate::setup::{Hazard, require_private_owner};
 use crate::untrusted::printable_lines;
 
 /// The default `value_bytes` of a memory declaration.
@@ -51,6 +52,9 @@ pub(super) struct Args {
     /// Overwrite the device even if it contains data or is in use. Most of its old data stays readable
     #[arg(long)]
     force: bool,
+    /// Continue despite this known hazard: see docs/hazards.md. Only nobody-owner applies here
+    #[arg(long, value_name = "NAME", value_delimiter = ',', hide_possible_values = true)]
+    accept_hazard: Vec<Hazard>,
     /// Add a key-value store, for `ostrakon kv`, `lock` and `etcd`
     #[arg(long)]
     store: bool,
@@ -262,6 +266,10 @@ pub(super) fn run(args: &Args) -> Exit {
         && let Err(why) = args.limits.check_fenced()
     {
         return Exit::Usage.because(why);
+    }
+
+    if let Err(failure) = require_private_owner(&[&args.device], &args.accept_hazard) {
+        return Exit::Refused.because(failure.why);
     }
 
     let leaders = if args.no_fence {

@@ -20,6 +20,7 @@ use crate::offline::mirror::{
 use crate::offline::witness;
 use crate::placement::roster::sends_challenge;
 use crate::setup::recovery::leaderless_advice;
+use crate::setup::{Hazard, require_private_owner};
 use crate::stderr_log::log_error;
 use crate::untrusted::{printable, printable_lines, shell_word};
 
@@ -43,6 +44,9 @@ pub(super) enum Command {
         /// Overwrite the witness and the replica, even if they contain data
         #[arg(long)]
         force: bool,
+        /// Continue despite this known hazard: see docs/hazards.md. Only nobody-owner applies here
+        #[arg(long, value_name = "NAME", value_delimiter = ',', hide_possible_values = true)]
+        accept_hazard: Vec<Hazard>,
         #[command(flatten)]
         limits: StoreArgs,
     },
@@ -323,6 +327,7 @@ fn execute(command: &Command) -> Result<(Exit, String), MirrorError> {
             paths,
             size,
             force,
+            accept_hazard,
             limits,
         } => {
             if size.is_none() && !paths.copy.exists() {
@@ -335,6 +340,9 @@ fn execute(command: &Command) -> Result<(Exit, String), MirrorError> {
             if limits.leaders() == Leaders::Firmware {
                 log_error("--store-for-firmware is ignored: only Linux hosts can lead a replicated store");
             }
+
+            require_private_owner(&[&paths.witness, &paths.copy], accept_hazard)
+                .map_err(|failure| MirrorError::refused(failure.why))?;
 
             let creation = CreateOptions {
                 size: *size,

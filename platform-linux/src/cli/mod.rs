@@ -55,7 +55,7 @@ use crate::net::reporter;
 use crate::node::OwnApplication;
 use crate::program;
 use crate::setup::{Cause, Failure};
-use crate::sys::{kernel, temp_dir};
+use crate::sys::kernel;
 use daemon::Daemon;
 use service::file::ServiceFile;
 use target::{Configured, advice};
@@ -270,6 +270,14 @@ fn parse_and_mount(line: Vec<OsString>, application: OwnApplication) -> Result<E
     }
 }
 
+/// The options of `ostrakon mount` without any flag.
+pub(crate) fn default_options() -> crate::setup::Options {
+    let syntax = <mount_args::Args as clap::Args>::augment_args(clap::Command::new("mount"));
+    let matches = syntax.try_get_matches_from(["mount", "DEVICE"]);
+    let args = matches.and_then(|matches| mount_args::Args::from_arg_matches(&matches));
+    args.expect("only the device is required").options()
+}
+
 /// Sets the panic hook and other process-wide state. Must run before there are other threads.
 fn prepare_process() {
     panic::abort_on_panic();
@@ -277,7 +285,6 @@ fn prepare_process() {
     // arguments, local users can stall a leader that way (docs/security.md).
     let _ = kernel::hide_arguments();
     kernel::keep_exit_codes();
-    temp_dir::select();
 }
 
 /// Keeps the volume key out of core dumps. Programs that the command executes can still dump core.

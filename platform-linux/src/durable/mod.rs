@@ -2,6 +2,7 @@
 //! [`Application`], pass it to [`run_voter`] on each voter, and send requests through a [`Connection`].
 //! The guides are docs/own-service.md and docs/direct-writers.md.
 
+mod fenced_client;
 mod voter;
 
 pub use ostrakon_core::Rid;

@@ -22,6 +22,7 @@ use super::roster::{self, RosterServer};
 use super::snapshot::{BulletinExtras, ExtendedMessage};
 use super::write_times::{WRITE_TIME, WriteTimeTable};
 use super::{Bulletin, ClusterView, HostReport, Message, MountId, Profile, ServiceSnapshot};
+use crate::application::SHORTEST_WRITE_TIME;
 use crate::clock;
 
 pub(super) const COMMANDS: Commands = Commands {
@@ -84,6 +85,11 @@ impl Board {
     /// Whether the voters should poll at once, because an operator waits for them. Clears that state.
     pub(super) fn take_new_command(&mut self) -> bool {
         std::mem::take(&mut self.has_new_command) | std::mem::take(&mut self.roster_server.has_new_command)
+    }
+
+    /// Makes the voters poll at once, as after a command.
+    pub(super) const fn urge_polls(&mut self) {
+        self.has_new_command = true;
     }
 
     /// See [`MarkerServer::prepare_stop`].
@@ -291,6 +297,7 @@ impl Service for Board {
             get if get == roster::COMMANDS.get => self.roster_server.get(now, from, request.body),
             NEXT_CLIENT => self.clients.as_ref().and_then(|known| known.answer(request.body)),
             WRITE_TIME => self.write_times.answer(request.body),
+            SHORTEST_WRITE_TIME => Some(self.write_times.shortest().0.to_le_bytes().to_vec()),
             LAST_MARKER => Some(self.marker_server.answer(from)),
             _ => return Reply::Unknown,
         };

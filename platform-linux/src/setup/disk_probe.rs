@@ -1,4 +1,4 @@
-//! Reads the first blocks of a disk, bypassing the page cache and with a timeout.
+//! Reads the signature of a disk, bypassing the page cache and with a timeout.
 //! The preflight checks use this to test that a data disk responds, and to identify its contents.
 
 use std::path::{Path, PathBuf};
@@ -11,14 +11,13 @@ use super::{Findings, Options, Topic};
 use crate::clock;
 use crate::disk::{Access, AlignedBuffer, DeviceFile};
 use crate::sys::bounded;
+use crate::sys::signature::{self, Signature};
 
 /// Enough to include the btrfs superblock, which is at 64 KiB.
 const HEAD_BLOCKS: u64 = 17;
 
-type Head = Result<Vec<u8>, Box<dyn std::error::Error>>;
-
-/// Returns the first bytes, or adds a finding.
-pub(super) fn read(options: &Options, disk: &Path, findings: &mut Findings) -> Option<Vec<u8>> {
+/// Identifies the disk's contents, or adds a finding.
+pub(super) fn read(options: &Options, disk: &Path, findings: &mut Findings) -> Option<Signature> {
     let head = with_timeout(disk.to_owned(), clock::std_duration(options.io_timeout), read_now);
     if let Err(why) = &head {
         findings.about(Topic::Disk).no_failover(
@@ -41,12 +40,23 @@ pub(super) fn with_timeout<T: Send + 'static>(
     .map_err(|error| error.to_string())?
 }
 
-fn read_now(disk: &Path) -> Head {
+fn read_now(disk: &Path) -> Result<Signature, Box<dyn std::error::Error>> {
     let device = DeviceFile::open_with_any_sectors(disk, Access::Read)?;
-    let blocks = (device.size()? / BLOCK_BYTES as u64).clamp(1, HEAD_BLOCKS);
+    let bytes = device.size()?;
+    let blocks = (bytes / BLOCK_BYTES as u64).clamp(1, HEAD_BLOCKS);
     let mut head = AlignedBuffer::blocks(blocks as usize);
     device.read_at(BlockNo(0), head.bytes_mut())?;
-    Ok(head.bytes().to_vec())
+
+    // Such a member of a mirror begins like the filesystem on it.
+    let mut block = AlignedBuffer::blocks(1);
+    for offset in signature::raid_offsets_at_end(bytes) {
+        // A disk with sectors above 4 KiB refuses this read.
+        let read = device.read_at(BlockNo(offset / BLOCK_BYTES as u64), block.bytes_mut());
+        if read.is_ok() && signature::is_raid_superblock(block.bytes()) {
+            return Ok(Signature::Raid);
+        }
+    }
+    Ok(Signature::of(head.bytes()))
 }
 
 #[cfg(test)]

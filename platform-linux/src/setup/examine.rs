@@ -21,7 +21,6 @@ use super::{
 };
 use crate::disk::Access;
 use crate::entropy;
-use crate::sys::signature::Signature;
 
 /// A placeholder for fence agent status queries when the volume is not open.
 const ANY_VOLUME: VolumeId = VolumeId([0; 16]);
@@ -67,7 +66,7 @@ impl Setup {
             program,
             has_derived_fence_timeout,
             trial_write: Default::default(),
-            accepted_on_disks: Default::default(),
+            remembered: Default::default(),
         };
         (setup, findings)
     }
@@ -87,6 +86,7 @@ impl Setup {
             let mut probed = Findings::default();
             advice::hazards(options, &mut probed);
             probed.append(setup.examine_disk_contents());
+            setup.remember_unanswered(&mut probed);
             findings.append(probed.into_refused_hazards(options));
         }
         (setup, findings)
@@ -97,6 +97,7 @@ impl Setup {
         let mut findings = Findings::default();
         if self.options.is_voter() && self.options.replica.is_none() {
             advice::storage_paths(&self.options, &mut findings);
+            self.remember_unanswered(&mut findings);
         }
         findings.into_refused_hazards(&self.options)
     }
@@ -185,8 +186,7 @@ impl Setup {
         let mut disks = options.data_disks();
         disks.retain(|disk| options.root.disk(disk).is_some());
         for disk in &disks {
-            if let Some(head) = disk_probe::read(options, disk, &mut findings) {
-                let signature = Signature::of(&head);
+            if let Some(signature) = disk_probe::read(options, disk, &mut findings) {
                 advice::mountable(
                     options,
                     &disk.to_string_lossy(),

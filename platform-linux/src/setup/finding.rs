@@ -123,6 +123,8 @@ pub(crate) struct Finding {
     pub(crate) hazard: Option<Hazard>,
     /// Whether `--accept-hazard` names that hazard.
     pub(crate) is_accepted: bool,
+    /// The hazard that cannot be ruled out, because the program that decides it has not answered.
+    pub(super) undecided: Option<Hazard>,
 }
 
 impl Finding {
@@ -211,6 +213,14 @@ impl Findings {
         let deployment = LazyCell::new(|| Deployment::of(options));
 
         for finding in &mut self.0 {
+            // The answer matters only if it could be a refusal.
+            if let Some(hazard) = finding.undecided
+                && (options.accepted_hazards.contains(&hazard) || !deployment.refuses(hazard, options))
+            {
+                finding.undecided = None;
+                finding.level = Level::Warning;
+            }
+
             let Some(hazard) = finding.hazard else { continue };
             if !deployment.refuses(hazard, options) {
                 // In this deployment it is an ordinary finding. A hazard of the host is even harmless
@@ -319,6 +329,18 @@ impl TopicFindings<'_> {
         }
     }
 
+    /// Adds a question that has got no answer. That blocks nothing, but degrades the verdict until it has one.
+    pub(super) fn unanswered(&mut self, hazard: Hazard, question: impl Display, why: &str) {
+        self.risk(
+            format!("cannot determine {question}: {why}"),
+            format!("Make sure that this program runs, or accept the hazard {hazard}"),
+        );
+        self.identify_as(question);
+        if let Some(last) = self.findings.0.last_mut() {
+            last.undecided = Some(hazard);
+        }
+    }
+
     /// Marks the last finding as a hazard.
     pub(super) fn tag(&mut self, hazard: Hazard) {
         if let Some(last) = self.findings.0.last_mut() {
@@ -393,6 +415,7 @@ impl TopicFindings<'_> {
             notice: None,
             hazard: None,
             is_accepted: false,
+            undecided: None,
         });
     }
 }

@@ -11,8 +11,13 @@ use clap::ValueEnum;
 
 use super::Options;
 use crate::disk::{Disk, Stack};
-use crate::sys::mounted;
 use crate::sys::root::Root;
+
+/// The filesystems that only one machine can mount. Any other may be shared.
+const LOCAL_TYPES: [&str; 19] = [
+    "bcachefs", "btrfs", "devtmpfs", "exfat", "ext2", "ext3", "ext4", "f2fs", "fuseblk", "jfs", "nilfs2",
+    "ntfs3", "overlay", "ramfs", "rootfs", "tmpfs", "vfat", "xfs", "zfs",
+];
 
 /// The names are stable: configuration files contain them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -41,6 +46,7 @@ pub(crate) enum Hazard {
     NetworkShare,
     PrivateLocks,
     FakeBootId,
+    NobodyOwner,
 }
 
 impl Hazard {
@@ -149,12 +155,11 @@ fn presumed_image(device: &Path) -> Option<Vec<PathBuf>> {
     (!path.starts_with("/dev") || path.starts_with("/dev/shm")).then(|| vec![path])
 }
 
-/// FUSE counts as shared, because GlusterFS and CephFS use it.
 fn is_local(options: &Options, file: &Path) -> bool {
     let mounts = options.root.mounts();
     mounts
         .holding(file)
-        .is_none_or(|mount| !mounted::is_shared_type(&mount.kind) && !mount.kind.starts_with("fuse."))
+        .is_none_or(|mount| LOCAL_TYPES.contains(&&*mount.kind))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! after a crash. So it must cover the time for which the storage can still apply a dead host's write.
 //! docs/storage.md#lost-paths has the figures.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ostrakon_core::platform::time::Duration;
 
@@ -33,11 +33,14 @@ pub(super) fn choose(options: &Options) -> Duration {
 
 /// How long an offline command waits for the last writes to this volume: `chosen_ms`, or else a voter's default.
 pub(crate) fn late_write_time(root: &Root, volume: &Path, chosen_ms: Option<u64>) -> std::time::Duration {
-    let default = || {
-        let disks = advice::below(root, [volume.to_owned()]);
-        disks.iter().map(least).fold(IO_TIMEOUT_DEFAULT, Ord::max)
-    };
+    let default = || least_of(root, [volume.to_owned()]).max(IO_TIMEOUT_DEFAULT);
     crate::clock::std_duration(chosen_ms.map_or_else(default, Duration::from_millis))
+}
+
+/// The shortest timeout that can be safe for all disks below these devices.
+pub(super) fn least_of(root: &Root, devices: impl IntoIterator<Item = PathBuf>) -> Duration {
+    let disks = advice::below(root, devices);
+    disks.iter().map(least).fold(Duration::ZERO, Ord::max)
 }
 
 /// The shortest timeout that can be safe for this disk. Zero if its transport gives no figure.

@@ -7,6 +7,8 @@
 
 mod advice;
 mod boot_mounts;
+mod client_disks;
+mod commands;
 mod confirm;
 mod device;
 mod disk_probe;
@@ -36,6 +38,8 @@ mod store_cache;
 mod trial_write;
 mod unit;
 
+pub(crate) use advice::require_private_owner;
+pub(crate) use client_disks::examine_client_disks;
 pub(crate) use confirm::left_to_operator;
 pub(crate) use device::leader;
 pub(crate) use finding::{Cause, Failure, Finding, Findings, Level, Topic};
@@ -74,7 +78,7 @@ pub(crate) struct Setup {
     /// Whether the fence timeout was derived from the agents and their map.
     has_derived_fence_timeout: bool,
     trial_write: trial_write::TrialWrite,
-    accepted_on_disks: risks::AcceptedOnDisks,
+    remembered: risks::Remembered,
 }
 
 impl Setup {

@@ -3,15 +3,15 @@
 //!
 //! | area | every | findings |
 //! |---|--:|---|
-//! | disks | 20 s | a volatile write cache (except of a loop device), a lost path, unsafe multipath settings, a data disk or its mount point in `/etc/fstab` |
+//! | disks | 20 s | a volatile write cache (except of a loop device), a lost path, early retries of multipath, an image file that others can open, a data disk or its mount point in `/etc/fstab` |
 //! | replicas | 20 s | a replica or witness in memory, or both on one filesystem; a replica that is copy-on-write, below an unmounted mount point, or without a usable undo file |
 //! | fencing | 20 s | an agent that cannot stop the host or the service, an `io-timeout` too short for the target, a write that can outlast a lease |
-//! | the host | 20 s | a missing program of a hook, health check or stop; a writable network share that is soft, or could outlast a lease; suspend; an unsuitable container |
-//! | systemd, iscsid | 5 min | a unit that something else can start, or whose stop is unsafe; an unsuitable watchdog; a lease in a virtual machine; an early iSCSI re-login |
+//! | the host | 20 s | a missing program of a hook, health check or stop; a writable network share that is soft, or could outlast a lease; an unsuitable container |
+//! | systemd, iscsid, multipathd | 5 min | suspend; a reservation key; a unit that something else can start, or whose stop is unsafe; an unsuitable watchdog; a lease in a virtual machine; an early iSCSI re-login |
 //! | data disks | 5 min | LVM or RAID autoactivation, an unnamed device of a filesystem; ext4 with `fast_commit` or `mmp`, without `debugfs`, under a lease or reservations, or with `mount` or `fsck` in a hook |
 //!
 //! Only standbys check the data disks, because a read would disturb the leader's clean stop. A check that hangs
-//! for 30 s is a finding too.
+//! for 30 s is a finding too. So is a program that does not answer, which is asked again every 30 s.
 //!
 //! Only `check` warns of the risks that the host cannot confirm: a VM that migrates away from its BMC, long disk
 //! timeouts, unstable device names, DNS for a fence device, ext4 under power fencing, and processes that escape a
@@ -22,6 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_mirror::blocks::Identity;
 
+use super::advice::Contents;
 use super::replica::{self, Expected};
 use super::{
     Finding, Findings, Level, Options, Setup, Topic, advice, boot_mounts, device, fence, image_mode, mirror,
@@ -73,14 +74,28 @@ impl ReplicatedVolume {
     }
 }
 
-/// The accepted hazards that the last read of the data disks has found. A leader must not read them again.
+/// What earlier checks have found, for those that may neither read a data disk nor run a program.
 #[derive(Clone, Default)]
-pub(super) struct AcceptedOnDisks(Arc<Mutex<Vec<Finding>>>);
+pub(super) struct Remembered(Arc<Mutex<EarlierFindings>>);
 
-impl AcceptedOnDisks {
-    fn lock(&self) -> MutexGuard<'_, Vec<Finding>> {
+#[derive(Default)]
+struct EarlierFindings {
+    /// The accepted hazards that the last read of the data disks has found.
+    accepted_on_disks: Vec<Finding>,
+    /// What that read has found, until all programs have answered, and no answer was a hazard.
+    unsettled_contents: Option<Contents>,
+    /// The questions that a start has left open. They degrade the verdict until they have been asked again.
+    unanswered: Vec<Finding>,
+}
+
+impl Remembered {
+    fn lock(&self) -> MutexGuard<'_, EarlierFindings> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn is_unsettled(finding: &Finding) -> bool {
+    finding.undecided.is_some() || finding.blocks_start()
 }
 
 impl Setup {
@@ -124,7 +139,14 @@ impl Setup {
         fence::examine_dummies(options, &mut findings);
 
         let mut risks = self.beyond_advice(findings);
-        risks.extend(self.accepted_on_disks.lock().iter().cloned());
+        let earlier = self.remembered.lock();
+        risks.extend(
+            earlier
+                .accepted_on_disks
+                .iter()
+                .chain(&earlier.unanswered)
+                .cloned(),
+        );
         risks
     }
 
@@ -133,14 +155,24 @@ impl Setup {
         advice::stop_obstacle(&self.options)
     }
 
-    /// Asks systemd and iscsid, if the options involve them.
+    /// Asks systemd, iscsid, multipathd and LVM, if the options involve them.
     pub(crate) fn tool_risks(&self) -> Vec<Finding> {
         let mut findings = Findings::default();
         if let Some(name) = self.options.unit() {
             unit::examine(&self.options, name, true, &mut findings);
         }
         advice::tool_risks(&self.options, &mut findings);
-        self.beyond_advice(findings)
+        let mut risks = self.beyond_advice(findings);
+
+        // A leader does not read its data disks again, so its open questions about them are repeated here.
+        let unsettled = self.remembered.lock().unsettled_contents.clone();
+        if let Some(contents) = unsettled {
+            let findings = self.examine_contents(contents, Findings::default());
+            risks.extend(findings.iter().filter(|finding| is_unsettled(finding)).cloned());
+        }
+
+        self.remembered.lock().unanswered.clear();
+        risks
     }
 
     /// Reads the data disks, so it must not run on the leader. [`Self::obstacles`] has the graver findings.
@@ -154,12 +186,32 @@ impl Setup {
 
     pub(super) fn examine_disk_contents(&self) -> Findings {
         let mut findings = Findings::default();
-        advice::disk_contents(&self.options, &mut findings);
+        let contents = Contents::read(&self.options, &mut findings);
+        self.examine_contents(contents, findings)
+    }
+
+    fn examine_contents(&self, contents: Contents, mut findings: Findings) -> Findings {
+        contents.examine(&self.options, &mut findings);
         findings.judge_while_running(&self.options);
 
-        let accepted = findings.iter().filter(|finding| finding.is_accepted);
-        *self.accepted_on_disks.lock() = accepted.cloned().collect();
+        let mut earlier = self.remembered.lock();
+        earlier.accepted_on_disks = findings
+            .iter()
+            .filter(|finding| finding.is_accepted)
+            .cloned()
+            .collect();
+        earlier.unsettled_contents = findings.iter().any(is_unsettled).then_some(contents);
         findings
+    }
+
+    /// Keeps the verdict from being healthy before [`Self::tool_risks`] has repeated these questions.
+    pub(super) fn remember_unanswered(&self, findings: &mut Findings) {
+        findings.judge(&self.options);
+        let mut earlier = self.remembered.lock();
+        for finding in findings.iter().filter(|finding| finding.undecided.is_some()) {
+            earlier.unanswered.retain(|known| known.key() != finding.key());
+            earlier.unanswered.push(finding.clone());
+        }
     }
 
     fn beyond_advice(&self, mut findings: Findings) -> Vec<Finding> {

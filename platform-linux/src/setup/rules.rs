@@ -1,14 +1,12 @@
 //! Rejects invalid or unsafe combinations of options, such as a service that its fence could not stop.
 //! These preflight checks depend only on the options, and make no system calls.
 
-use std::ffi::OsString;
 use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
 
 use ostrakon_core::platform::time::Duration;
 
-use super::{Cause, Findings, Options, ServiceOptions, Topic};
+use super::{Cause, Findings, Options, ServiceOptions, Topic, commands};
 use crate::clock;
 use crate::leftovers::Disks;
 use crate::problem::Culprit;
@@ -83,13 +81,15 @@ impl Rules<'_> {
             "If the agent starts its processes itself, set contained = true in [program], or use \
              --ocf-contained. Otherwise mount with on-elected and on-deposed",
         );
-        if let Some(client) = daemon_client(&service.command) {
+        // Among other commands, the client may serve another purpose. That is a hazard, which can be accepted.
+        if let Some(client) = commands::daemon_client(&service.command, &service.process.environment) {
             self.refuse_if(
                 "filesystem",
-                has_filesystem,
+                has_filesystem && client.is_only_command,
                 format_args!(
-                    "--filesystem with {client}: its daemon would not see the filesystem, and would write \
-                     to the local disk"
+                    "--filesystem with {}: its daemon would not see the filesystem, and would write to the \
+                     local disk",
+                    client.name
                 ),
                 "Start the service in a systemd unit, and use --unit. See docs/services.md#containers",
             );
@@ -293,15 +293,4 @@ impl Rules<'_> {
             );
         }
     }
-}
-
-/// The program's name, if it is a known client such as `docker`, whose daemon starts the real process.
-pub(super) fn daemon_client(command: &[OsString]) -> Option<&str> {
-    let name = Path::new(command.first()?).file_name()?.to_str()?;
-    let is_client = match name {
-        "podman" => command.iter().any(|word| word == "--remote"),
-        "docker" | "docker-compose" | "nerdctl" | "podman-remote" | "systemd-run" | "virsh" => true,
-        _ => false,
-    };
-    is_client.then_some(name)
 }

@@ -9,10 +9,19 @@ use crate::sys::root::{CommandOutput, Root};
 use crate::untrusted::shell_line;
 
 const PROPERTIES: &str = "--property=Id,LoadState,UnitFileState,KillMode,CollectMode,ConsistsOf,PropagatesStopTo,\
-                          Type,ExecStop,ExecStopPost,ActiveState,TriggeredBy,WantedBy,RequiredBy,UpheldBy";
+                          Type,ExecStop,ExecStopPost,ActiveState,TriggeredBy,WantedBy,RequiredBy,UpheldBy,\
+                          BoundBy,OnFailureOf,OnSuccessOf";
 
 /// The properties that list the units which can start a unit.
-const STARTERS: [&str; 4] = ["TriggeredBy", "WantedBy", "RequiredBy", "UpheldBy"];
+const STARTERS: [&str; 7] = [
+    "TriggeredBy",
+    "WantedBy",
+    "RequiredBy",
+    "UpheldBy",
+    "BoundBy",
+    "OnFailureOf",
+    "OnSuccessOf",
+];
 
 /// Checks that only ostrakon starts this unit, and that its stop ends all that it has started.
 /// `has_leftovers` means that another mount on this host may have started it.
@@ -62,7 +71,17 @@ pub(super) fn examine(options: &Options, unit: &str, has_leftovers: bool, findin
     let all_starters = units(&shown, &STARTERS);
     for starter in all_starters.split_whitespace().collect::<BTreeSet<_>>() {
         // An enabled unit was refused above, so its starters need no finding of their own.
-        if !is_enabled && may_run(&options.root, starter) {
+        if is_enabled {
+            break;
+        }
+        let may_run = may_run(&options.root, starter);
+        if let Err(why) = &may_run {
+            about.on("unit").refuse(
+                Cause::Host,
+                format!("--unit {unit}: cannot determine whether {starter} starts it: {why}"),
+                "Wait until systemd responds",
+            );
+        } else if may_run == Ok(true) {
             about.on("unit").hazard(
                 Hazard::UnitTrigger,
                 format!("--unit {unit}: {starter} can start it on a host that is not the leader"),
@@ -81,18 +100,15 @@ pub(super) fn examine(options: &Options, unit: &str, has_leftovers: bool, findin
 
 /// Whether `starter` is active, or can become so without an operator. systemd also lists a disabled socket
 /// or timer, as long as it is loaded.
-fn may_run(root: &Root, starter: &str) -> bool {
-    let Ok(shown) = root.query("systemctl", &["show", PROPERTIES, "--", starter]) else {
-        return false;
-    };
-
+fn may_run(root: &Root, starter: &str) -> Result<bool, String> {
+    let shown = root.query("systemctl", &["show", PROPERTIES, "--", starter])?;
     let is_stopped = ["inactive", "failed"].contains(&shown.value("ActiveState"));
     let stays_stopped = match shown.value("UnitFileState") {
         "masked" => true,
         "disabled" | "static" => units(&shown, &STARTERS).is_empty(),
         _ => false,
     };
-    !(is_stopped && stays_stopped)
+    Ok(!(is_stopped && stays_stopped))
 }
 
 fn examine_stop(shown: &CommandOutput, mut refuse: impl FnMut(&str, &str)) {

@@ -1,7 +1,6 @@
 //! Read-only access to the host's configuration files, devices and system tools, for the preflight
 //! checks. Paths resolve under a `Root`, so that tests can substitute a directory for `/`.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -14,6 +13,12 @@ use super::{child, devices, inspect};
 
 /// Timeout for a system tool. It exceeds systemd's own request timeout of 25 s.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Timeout for a question whose answer a start does not need.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The link of the kernel's first PID namespace, whose inode is fixed (`PROC_PID_INIT_INO`).
+const FIRST_PID_NAMESPACE: &str = "pid:[4026531836]";
 
 /// These directories are in a service's PATH, but not always in a user's.
 const SYSTEM_PROGRAMS: [&str; 2] = ["/usr/sbin", "/sbin"];
@@ -69,48 +74,17 @@ impl Root {
         }
     }
 
+    /// Whether this process is in a PID namespace of its own, as under every container runtime.
+    pub(crate) fn is_container(&self) -> bool {
+        inspect::read_link(self.path("/proc/self/ns/pid"))
+            .is_ok_and(|link| link != Path::new(FIRST_PID_NAMESPACE))
+    }
+
     /// The paths in a directory, sorted.
     pub(crate) fn entries(&self, directory: impl AsRef<Path>) -> Vec<PathBuf> {
         let mut all: Vec<_> = inspect::entries(&self.path(directory)).collect();
         all.sort();
         all
-    }
-
-    /// These configuration files, where a directory is preceded by its `*.conf` files.
-    pub(crate) fn configuration_files(&self, paths: &[&str]) -> Vec<PathBuf> {
-        paths.iter().flat_map(|path| self.with_conf_files(path)).collect()
-    }
-
-    /// The `*.conf` files in `path`, if it is a directory, and then `path` itself.
-    fn with_conf_files(&self, path: &str) -> Vec<PathBuf> {
-        let mut files = self.entries(path);
-        files.retain(|file| file.extension().is_some_and(|end| end == "conf"));
-        files.push(path.into());
-        files
-    }
-
-    /// Whether one of these configuration files exists but cannot be read, so that its settings are unknown.
-    pub(crate) fn has_unreadable(&self, paths: &[&str]) -> bool {
-        let is_unreadable = |file: &PathBuf| {
-            inspect::read(self.path(file))
-                .is_err_and(|error| !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::IsADirectory))
-        };
-        self.configuration_files(paths).iter().any(is_unreadable)
-    }
-
-    /// The values of all `key value` lines in these configuration files. A directory stands for its
-    /// `*.conf` files.
-    pub(crate) fn settings(&self, paths: &[&str], key: &str) -> Vec<String> {
-        let value = |line: &str| {
-            let (name, value) = line.split('#').next()?.trim().split_once(char::is_whitespace)?;
-            name.eq_ignore_ascii_case(key)
-                .then(|| value.trim().trim_matches('"').to_owned())
-        };
-        let values = |file| self.text(file).lines().filter_map(value).collect::<Vec<_>>();
-        self.configuration_files(paths)
-            .into_iter()
-            .flat_map(values)
-            .collect()
     }
 
     /// The block device with this node. It has no attributes if sysfs is hidden.
@@ -151,17 +125,26 @@ impl Root {
     /// # Errors
     /// A message, if the command is missing, fails or times out.
     pub(crate) fn query(&self, name: &str, arguments: &[&str]) -> Result<CommandOutput, String> {
+        self.query_within(COMMAND_TIMEOUT, name, arguments)
+    }
+
+    /// Like [`query`](Self::query), for a program that may hang with its storage, and must not hold up a start.
+    pub(crate) fn query_briefly(&self, name: &str, arguments: &[&str]) -> Result<CommandOutput, String> {
+        self.query_within(OPTIONAL_TIMEOUT, name, arguments)
+    }
+
+    fn query_within(&self, limit: Duration, name: &str, arguments: &[&str]) -> Result<CommandOutput, String> {
         let mut command = Command::new(self.program(name).ok_or(format!("{name} is not installed"))?);
         command.args(arguments).env("LC_ALL", "C");
-        let output = child::run(command, "", COMMAND_TIMEOUT)
-            .map_err(|error| format!("{name} cannot be run: {error}"))?;
+        let output =
+            child::run(command, "", limit).map_err(|error| format!("{name} cannot be run: {error}"))?;
 
         match output.status {
             Some(status) if status.success() => Ok(CommandOutput(
                 String::from_utf8_lossy(&output.stdout).trim().to_owned(),
             )),
             Some(_) => Err(format!("{name} failed: {}", output.message())),
-            None => Err(format!("{name} did not finish within {COMMAND_TIMEOUT:?}")),
+            None => Err(format!("{name} did not finish within {limit:?}")),
         }
     }
 }

@@ -12,25 +12,42 @@ const RAID_MAGIC: [u8; 4] = 0xa92b_4efc_u32.to_le_bytes();
 const HAS_JOURNAL: u64 = 0x4;
 const FAST_COMMIT: u64 = 0x400;
 const MMP: u64 = 0x100;
+const JOURNAL_DEVICE: u64 = 0x8;
 
-#[derive(PartialEq, Eq, Debug)]
+/// The superblock of RAID metadata 0.90 is in the last whole unit of this size.
+const RAID_0_90_UNIT: u64 = 64 << 10;
+
+/// Where RAID metadata 1.0 and 0.90 have their superblocks, on a disk of this size.
+pub(crate) const fn raid_offsets_at_end(disk_bytes: u64) -> [u64; 2] {
+    [
+        disk_bytes.saturating_sub(8192) / 4096 * 4096,
+        (disk_bytes / RAID_0_90_UNIT).saturating_sub(1) * RAID_0_90_UNIT,
+    ]
+}
+
+pub(crate) fn is_raid_superblock(block: &[u8]) -> bool {
+    block.starts_with(&RAID_MAGIC)
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Signature {
     Ext4(Ext4),
     Xfs {
         external_log: bool,
     },
     Btrfs {
+        id: [u8; 16],
         devices: u64,
     },
     /// A physical volume.
     Lvm,
-    /// A member of an md RAID with metadata 1.1 or 1.2.
+    /// A member of an md RAID.
     Raid,
     Zeros,
     Unknown,
 }
 
-#[derive(PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Ext4 {
     pub(crate) fast_commit: bool,
     /// Multiple mount protection.
@@ -59,9 +76,10 @@ impl Signature {
             }
         } else if has(BTRFS + 0x40, b"_BHRfS_M") {
             Self::Btrfs {
+                id: from(BTRFS + 0x20).first_chunk().copied().unwrap_or_default(),
                 devices: number(BTRFS + 0x88),
             }
-        } else if has(EXT4 + 0x38, &[0x53, 0xef]) {
+        } else if has(EXT4 + 0x38, &[0x53, 0xef]) && number(EXT4 + 0x60) & JOURNAL_DEVICE == 0 {
             let [compatible, incompatible, journal_inode] = [0x5c, 0x60, 0xe0].map(|at| number(EXT4 + at));
             Self::Ext4(Ext4 {
                 fast_commit: compatible & FAST_COMMIT != 0,
@@ -85,16 +103,15 @@ impl Signature {
         }
     }
 
-    /// The number of devices that a filesystem writes to.
-    pub(crate) const fn devices(&self) -> u64 {
-        match self {
-            Self::Btrfs { devices } => *devices,
+    /// Whether a filesystem has its journal on another device.
+    pub(crate) const fn has_external_journal(&self) -> bool {
+        matches!(
+            self,
             Self::Xfs { external_log: true }
-            | Self::Ext4(Ext4 {
-                external_journal: true,
-                ..
-            }) => 2,
-            _ => 1,
-        }
+                | Self::Ext4(Ext4 {
+                    external_journal: true,
+                    ..
+                })
+        )
     }
 }

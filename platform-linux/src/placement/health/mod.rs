@@ -416,6 +416,8 @@ impl HealthMonitor {
         for reason in found {
             match reason.effect {
                 Effect::Accepted(name) => drop(self.own.accepted_hazards.insert(name)),
+                // Two checks may repeat the same question.
+                _ if self.setup_risks.iter().any(|known| known.key == reason.key) => {}
                 _ => self.setup_risks.push(reason),
             }
         }

@@ -1,68 +1,110 @@
 //! Preflight checks of the contents of the data disks: risky ext4 setups, a wrong
 //! filesystem type, and LVM or RAID autoactivation. docs/filesystems.md has the reasons.
 
-use std::collections::BTreeSet;
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 
-use super::paths;
+use super::lvm;
+use super::multipath::{self, Queueing};
+use crate::setup::commands::{self, Call};
 use crate::setup::finding::TopicFindings;
 use crate::setup::{Findings, Hazard, Level, Options, Topic, disk_probe};
-use crate::sys::root::Root;
+use crate::sys::block_device::BlockDevice;
 use crate::sys::signature::{Ext4, Signature};
 use crate::untrusted::shell_line;
 
-const MDADM_SETTINGS: [&str; 4] = [
-    "/etc/mdadm/mdadm.conf",
-    "/etc/mdadm/mdadm.conf.d",
-    "/etc/mdadm.conf",
-    "/etc/mdadm.conf.d",
-];
+const FSCK_TOOLS: [&str; 5] = ["e2fsck", "fsck", "fsck.ext2", "fsck.ext3", "fsck.ext4"];
 
-pub(in crate::setup) fn examine(options: &Options, findings: &mut Findings) {
-    let root = &options.root;
-    let disks: BTreeSet<_> = options.data_disks().into_iter().collect();
-    for disk in &disks {
-        let Some(device) = root.disk(disk) else { continue };
-        let Some(head) = disk_probe::read(options, disk, findings) else {
-            continue;
+/// The data disks that could be read, each with one of its configured names.
+#[derive(Clone, Default)]
+pub(in crate::setup) struct Contents(BTreeMap<BlockDevice, (PathBuf, Signature)>);
+
+impl Contents {
+    pub(in crate::setup) fn read(options: &Options, findings: &mut Findings) -> Self {
+        let mut contents = BTreeMap::new();
+        // Reversed, so that a name from --filesystem wins over one from --disk.
+        for node in options.data_disks().into_iter().rev() {
+            if let Some(device) = options.root.disk(&node)
+                && !contents.contains_key(&device)
+                && let Some(signature) = disk_probe::read(options, &node, findings)
+            {
+                contents.insert(device, (node, signature));
+            }
+        }
+        Self(contents)
+    }
+
+    /// Asks multipathd and LVM, if the disks involve them.
+    pub(in crate::setup) fn examine(&self, options: &Options, findings: &mut Findings) {
+        let root = &options.root;
+        let listed: BTreeSet<_> = options
+            .data_disks()
+            .iter()
+            .filter_map(|node| root.disk(node))
+            .collect();
+
+        for (device, (node, signature)) in &self.0 {
+            let node = node.to_string_lossy();
+            let mut about = findings.about(Topic::Activation);
+            if device
+                .text("dm/uuid")
+                .is_some_and(|uuid| uuid.starts_with("LVM-"))
+            {
+                lvm::logical_volume(root, &node, device, &mut about);
+            }
+            if *signature == Signature::Lvm {
+                lvm::physical_volume(root, &node, &listed, &mut about);
+            }
+            if *signature == Signature::Raid || is_on_raid(device) {
+                raid(&node, &mut about);
+            }
+
+            let mut about = findings.about(Topic::Content);
+            if let Signature::Ext4(features) = signature {
+                ext4_fsync(options, &node, &mut about);
+                ext4(options, &node, features, &mut about);
+            }
+            // Before the first start, a blank disk is expected.
+            mountable(options, &node, signature, Level::Warning, &mut about);
+            // A disk that cannot be read may be the missing one.
+            if self.0.len() == listed.len() {
+                self.count_devices(&node, signature, &mut about);
+            }
+            about.otherwise(format!(
+                "{node} is readable, and its contents pose no known risk of data loss"
+            ));
+        }
+    }
+
+    fn count_devices(&self, node: &str, signature: &Signature, about: &mut TopicFindings<'_>) {
+        let count = |is_counted: &dyn Fn(&Signature) -> bool| {
+            self.0.values().filter(|(_, other)| is_counted(other)).count() as u64
         };
-        let node = disk.to_string_lossy();
-        let signature = Signature::of(&head);
+        let (devices, configured) = match signature {
+            Signature::Btrfs { id, devices } => (
+                *devices,
+                count(&|other| matches!(other, Signature::Btrfs { id: other, .. } if other == id)),
+            ),
+            // A disk with no other known use counts as a journal, and each filesystem needs its own.
+            _ if signature.has_external_journal() => {
+                let journals = count(&|other| matches!(other, Signature::Unknown | Signature::Zeros));
+                (
+                    2,
+                    1 + u64::from(journals >= count(&Signature::has_external_journal)),
+                )
+            }
+            _ => return,
+        };
 
-        let mut about = findings.about(Topic::Activation);
-        if device
-            .text("dm/uuid")
-            .is_some_and(|uuid| uuid.starts_with("LVM-"))
-        {
-            volume_group(root, "lvs", &node, &mut about);
-        }
-        match signature {
-            Signature::Lvm => volume_group(root, "pvs", &node, &mut about),
-            Signature::Raid => raid(root, &node, &mut about),
-            _ if device.has("md") => raid(root, &node, &mut about),
-            _ => {}
-        }
-
-        let mut about = findings.about(Topic::Content);
-        if let Signature::Ext4(features) = &signature {
-            ext4(options, &node, features, &mut about);
-        }
-        // Before the first start, a blank disk is expected.
-        mountable(options, &node, &signature, Level::Warning, &mut about);
-        if signature.devices() > disks.len() as u64 {
+        if devices > configured {
             about.hazard(
                 Hazard::UnlistedDevice,
                 format!(
-                    "the filesystem on {node} spans {} devices, but only {} are configured",
-                    signature.devices(),
-                    disks.len()
+                    "the filesystem on {node} spans {devices} devices, but only {configured} are configured"
                 ),
                 "List each of them with --disk, including any external journal device",
             );
         }
-        about.otherwise(format!(
-            "{node} is readable, and its contents pose no known risk of data loss"
-        ));
     }
 }
 
@@ -114,36 +156,33 @@ fn can_mount_as(options: &Options, signature: &Signature, kind: &str) -> bool {
         || kind.starts_with("fuse")
 }
 
-fn has_multipath_setting(root: &Root, key: &str, value: &str) -> bool {
-    let values = root.settings(&["/etc/multipath.conf", "/etc/multipath/conf.d"], key);
-    values.contains(&value.to_owned())
+fn ext4_fsync(options: &Options, node: &str, about: &mut TopicFindings<'_>) {
+    const QUEUE: &str = "Use XFS, or multipath with `no_path_retry queue` in the section `overrides` of \
+        /etc/multipath.conf, and `queue_without_daemon yes` in `defaults`";
+    let text = format!(
+        "{node} holds an ext4 filesystem, whose fsync can succeed after the disk has rejected the write"
+    );
+
+    // A SCSI reservation fences a host by rejecting its writes, and a lease needs writes to fail in time.
+    // With either, no multipath setting can keep write errors from ext4.
+    if options.is_scsi() || options.lease().is_some() {
+        let remedy = "Use XFS, or a fence agent that powers the host off, without a lease";
+        return about.hazard(Hazard::Ext4Fsync, text, remedy);
+    }
+
+    match multipath::queueing(&options.root, node.as_ref()) {
+        Ok(Queueing::Always) => {}
+        Ok(Queueing::Fails) => about.hazard(Hazard::Ext4Fsync, text, QUEUE),
+        Ok(Queueing::NoMultipath | Queueing::WhileDaemonRuns) => about.warn(text, QUEUE),
+        Err(why) => about.unanswered(
+            Hazard::Ext4Fsync,
+            format!("whether multipath queues the writes to the ext4 filesystem on {node}"),
+            &why,
+        ),
+    }
 }
 
 fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFindings<'_>) {
-    // A SCSI reservation fences a host by rejecting its writes, and a lease needs writes to fail in time.
-    // With either, no multipath setting can keep write errors from ext4.
-    let is_fenced_by_errors = options.is_scsi() || options.lease().is_some();
-    let remedy = if is_fenced_by_errors {
-        "Use XFS, or a fence agent that powers the host off, without a lease"
-    } else {
-        "Use XFS, or set `no_path_retry queue` and `queue_without_daemon yes` in /etc/multipath.conf"
-    };
-
-    let queues = has_multipath_setting(&options.root, "no_path_retry", "queue")
-        && has_multipath_setting(&options.root, "queue_without_daemon", "yes");
-    let rejects_writes = is_fenced_by_errors || paths::fails_without_path(options, Path::new(node));
-    if rejects_writes || !queues {
-        about.hazard_if(
-            rejects_writes,
-            Hazard::Ext4Fsync,
-            format!(
-                "{node} holds an ext4 filesystem, whose fsync can succeed after the disk has \
-                rejected the write"
-            ),
-            remedy,
-        );
-    }
-
     // After a power cut, Linux 6.12 sometimes cannot replay a journal with `fast_commit`. With `mmp`, the
     // filesystem stays marked as under repair if a host dies while the journal is rescued.
     for (is_on, feature) in [(features.fast_commit, "fast_commit"), (features.mmp, "mmp")] {
@@ -158,9 +197,14 @@ fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFinding
         }
     }
 
-    let is_rescued =
-        options.filesystems().iter().any(|each| each.device == node) || calls(options, "rescue-journal");
-    if calls(options, "mount") && !is_rescued {
+    let program = options
+        .service
+        .as_ref()
+        .map_or(&[][..], |service| &service.command);
+    let calls = commands::all(program, options.on_elected.iter().chain(&options.on_deposed));
+    let is_rescued = options.filesystems().iter().any(|each| each.device == node)
+        || calls.iter().any(|call| call.has("rescue-journal"));
+    if calls.iter().any(may_mount_ext4) && !is_rescued {
         about.hazard(
             Hazard::Ext4Journal,
             format!("one of the service's commands mounts {node}, which can discard its journal"),
@@ -171,10 +215,9 @@ fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFinding
         );
     }
 
-    if let Some(tool) = ["e2fsck", "fsck.ext4", "fsck"]
-        .into_iter()
-        .find(|tool| calls(options, tool))
-    {
+    // With `-n`, the disk is opened read-only.
+    let repairs = |call: &&Call| FSCK_TOOLS.contains(&&*call.name) && !call.has("-n");
+    if let Some(Call { name: tool, .. }) = calls.iter().find(repairs) {
         about.hazard(
             Hazard::Ext4Journal,
             format!("the service runs {tool}, which discards the journal of {node} even if its replay fails"),
@@ -190,96 +233,35 @@ fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFinding
     }
 }
 
-/// Whether the command line of the program or of a hook has this word. Scripts are not read.
-fn calls(options: &Options, command: &str) -> bool {
-    let program = options
-        .service
+fn may_mount_ext4(call: &Call) -> bool {
+    let values = |options: [&'static str; 2]| {
+        let pairs = call
+            .arguments
+            .windows(2)
+            .filter(move |pair| options.contains(&&*pair[0]));
+        pairs.flat_map(|pair| pair[1].split(','))
+    };
+    let changes_existing_mount = ["--bind", "-B", "--rbind", "-R", "--move", "-M"]
         .iter()
-        .flat_map(|service| &service.command)
-        .filter_map(|word| word.to_str());
-    let lines = program
-        .chain(options.on_elected.as_deref())
-        .chain(options.on_deposed.as_deref());
-    let mut words = lines.flat_map(|line| line.split([' ', '\t', '\n', ';', '&', '|', '(']));
-    words.any(|word| word.rsplit('/').next() == Some(command))
+        .any(|option| call.has(option))
+        || values(["-o", "--options"]).any(|option| ["bind", "rbind", "remount"].contains(&option));
+    let mut types = values(["-t", "--types"]).peekable();
+    let may_be_ext4 = types.peek().is_none() || types.any(|kind| kind.starts_with("ext") || kind == "auto");
+
+    call.name == "mount" && !call.arguments.is_empty() && may_be_ext4 && !changes_existing_mount
 }
 
-/// Checks that the volume group does not autoactivate. `report` is `lvs` or `pvs`, depending on the kind of device.
-fn volume_group(root: &Root, report: &str, node: &str, about: &mut TopicFindings<'_>) {
-    let arguments = [
-        report,
-        "--readonly",
-        "--noheadings",
-        "--binary",
-        "-o",
-        "vg_name,vg_autoactivation",
-        node,
-    ];
-    let answer = root.query("lvm", &arguments).unwrap_or_default();
-
-    let remedy = |group| {
-        let command = shell_line(&["vgchange", "--setautoactivation", "n", group]);
-        format!("Run `{command}`, and let the service activate the group: see docs/filesystems.md")
-    };
-    match answer.0.split_whitespace().collect::<Vec<_>>()[..] {
-        // The second column is `vg_autoactivation`. Even if it is 1, lvm.conf can still exclude the group.
-        [group, "1"] if activation(root, group) != Activation::Forbidden => about.hazard_if(
-            activation(root, group) == Activation::Allowed,
-            Hazard::Autoactivation,
-            format!(
-                "the volume group {group} has autoactivation enabled, so a standby misses metadata \
-                changes, and could mount stale data"
-            ),
-            remedy(group),
-        ),
-        [group, _] => about.good(format!("the volume group {group} has autoactivation disabled")),
-        _ => about.warn(
-            format!(
-                "cannot determine from lvm whether the volume group of {node} has autoactivation enabled"
-            ),
-            remedy("GROUP"),
-        ),
-    }
+fn is_on_raid(device: &BlockDevice) -> bool {
+    let disk = device.whole_disk();
+    disk.has("md") || disk.below().iter().any(is_on_raid)
 }
 
-/// Whether lvm.conf lets a volume group activate itself.
-#[derive(PartialEq, Eq)]
-enum Activation {
-    Allowed,
-    /// The list has a tag, which may stand for any group.
-    Possible,
-    Forbidden,
-}
-
-fn activation(root: &Root, group: &str) -> Activation {
-    // The query fails if there is no such list.
-    let Ok(list) = root.query("lvm", &["config", "activation/auto_activation_volume_list"]) else {
-        return Activation::Allowed;
-    };
-
-    // The list has quoted entries of the forms `group`, `group/volume` and `@tag`.
-    let mut words = list.0.split(['"', '/']);
-    if words.clone().any(|word| word == group) {
-        Activation::Allowed
-    } else if words.any(|word| word.starts_with('@')) {
-        Activation::Possible
-    } else {
-        Activation::Forbidden
-    }
-}
-
-fn raid(root: &Root, node: &str, about: &mut TopicFindings<'_>) {
-    // mdadm reads only the first such line.
-    match root.settings(&MDADM_SETTINGS, "AUTO").first() {
-        Some(line) if line.starts_with("-all") => {
-            about.good("mdadm assembles only the arrays that mdadm.conf lists");
-        }
-        _ => about.hazard_if(
-            !root.has_unreadable(&MDADM_SETTINGS),
-            Hazard::Autoactivation,
-            format!("{node} belongs to a RAID array that each host may assemble at boot"),
-            "Put `AUTO -all` in mdadm.conf, with an ARRAY line for each local array only, and rebuild the \
-             initramfs",
-        ),
-    }
+/// No program can tell whether an array is assembled at boot: udev, the initramfs and mdadm.conf all have a part.
+fn raid(node: &str, about: &mut TopicFindings<'_>) {
+    about.hazard(
+        Hazard::Autoactivation,
+        format!("{node} belongs to a RAID array that each host may assemble at boot"),
+        "Use the storage's own RAID. Or put `AUTO -all` in mdadm.conf, remove this array's ARRAY line, rebuild the \
+         initramfs, and accept the hazard",
+    );
 }

@@ -3,7 +3,7 @@
 
 use crate::fence::FenceEffect;
 use crate::program::service::Launch;
-use crate::setup::{Findings, Hazard, Level, Options, Setup, Topic, rules};
+use crate::setup::{Findings, Hazard, Level, Options, Setup, Topic, commands};
 
 /// Checks that the service cannot keep running after this host is fenced.
 pub(super) fn reach_of_fence(options: &Options, findings: &mut Findings) {
@@ -32,10 +32,15 @@ pub(super) fn reach_of_fence(options: &Options, findings: &mut Findings) {
         }
     }
 
-    if let Some(client) = service.and_then(|service| rules::daemon_client(&service.command)) {
+    if let Some(client) =
+        service.and_then(|service| commands::daemon_client(&service.command, &service.process.environment))
+    {
         findings.about(Topic::Program).hazard(
             Hazard::DaemonClient,
-            format!("{client} starts the service through a daemon, so ostrakon cannot stop it"),
+            format!(
+                "{} starts the service through a daemon, so ostrakon cannot stop it",
+                client.name
+            ),
             "Start the service in a systemd unit, and use --unit. See docs/services.md#containers",
         );
     }

@@ -12,12 +12,18 @@ use crate::runtime::RuntimeDir;
 use crate::setup::{Findings, Hazard, Options, Setup, Topic};
 use crate::sys::block_device::BlockDevice;
 use crate::sys::inspect::name;
-use crate::sys::root::{CommandOutput, Root};
+use crate::sys::root::Root;
 
 /// The kernel's NFS client takes no port below this one.
 const SAFE_PORTS_END: u16 = 512;
 
-const SLEEP_SETTINGS: [&str; 2] = ["/etc/systemd/sleep.conf", "/etc/systemd/sleep.conf.d"];
+/// systemd's sleep modes, each with its key in sleep.conf.
+const SLEEP_MODES: [(&str, &str); 4] = [
+    ("suspend", "AllowSuspend"),
+    ("hibernate", "AllowHibernation"),
+    ("hybrid-sleep", "AllowHybridSleep"),
+    ("suspend-then-hibernate", "AllowSuspendThenHibernate"),
+];
 
 /// Agents that give ipmitool the password as an argument.
 const IPMI_AGENTS: [&str; 7] = [
@@ -82,13 +88,10 @@ pub(super) fn identity(options: &Options, findings: &mut Findings) {
         );
     }
 
-    let is_container = ["/run/.containerenv", "/.dockerenv", "/run/systemd/container"]
-        .iter()
-        .any(|sign| root.has(sign));
     let locks = RuntimeDir::default_dir().path().join("ostrakon");
     let mounts = root.mounts();
     let mount = mounts.holding(&locks);
-    if is_container && !mount.is_some_and(|mount| mount.path == locks && mount.kind == "tmpfs") {
+    if root.is_container() && !mount.is_some_and(|mount| mount.path == locks && mount.kind == "tmpfs") {
         // The locks are certainly private only on the container's own `/` or `/run`: any other mount may
         // come from the host. Even then, only a seat holder on a shared disk is at risk. With a fence,
         // private locks only cause a needless one, and a replica has a lock of its own.
@@ -197,38 +200,54 @@ fn is_for_hardware(agent: &FenceAgent) -> bool {
 pub(super) fn sleep(options: &Options, findings: &mut Findings) {
     let root = &options.root;
     let can_sleep = root.has("/run/systemd/system") && !root.text("/sys/power/state").is_empty();
-    if can_sleep && !options.is_scsi() && !options.lacks_fence && !forbids_sleep(root) {
-        // A container cannot see the settings of its host.
-        findings.about(Topic::Machine).hazard_if(
-            !root.has("/run/systemd/container") && !root.has_unreadable(&SLEEP_SETTINGS),
+    if !can_sleep || options.is_scsi() || options.lacks_fence {
+        return;
+    }
+
+    let mut about = findings.about(Topic::Machine);
+    match forbids_sleep(root) {
+        Ok(true) => {}
+        // A container's systemd does not know the settings of its host.
+        Ok(false) => about.hazard_if(
+            !root.has("/run/systemd/container"),
             Hazard::Suspend,
             "this host may be suspended, and would resume as a second leader",
             "Run `systemctl mask sleep.target`",
-        );
+        ),
+        Err(why) => about.unanswered(Hazard::Suspend, "whether this host may be suspended", &why),
     }
 }
 
-fn forbids_sleep(root: &Root) -> bool {
-    let is_masked = ["/etc", "/run"].iter().any(|top| {
-        let unit = root.path(format!("{top}/systemd/system/sleep.target"));
-        unit.read_link().is_ok_and(|to| to == Path::new("/dev/null"))
-    });
+fn forbids_sleep(root: &Root) -> Result<bool, String> {
+    let is_masked = |unit: &str| {
+        let shown = root.query_briefly("systemctl", &["show", "--property=LoadState", "--", unit])?;
+        Ok::<_, String>(shown.value("LoadState") == "masked")
+    };
+    if is_masked("sleep.target")? {
+        return Ok(true);
+    }
 
-    let files = root.configuration_files(&SLEEP_SETTINGS);
-    let settings = CommandOutput(files.iter().map(|file| root.text(file) + "\n").collect());
-    let last = |key| settings.values(key).last();
-    let is_off = |value: &str| ["no", "false", "off", "0"].contains(&value);
-    // The combined modes are off with the two basic ones, unless they are set.
-    let is_disallowed = ["AllowSuspend", "AllowHibernation"]
-        .map(last)
-        .iter()
-        .all(|value| value.is_some_and(is_off))
-        && ["AllowHybridSleep", "AllowSuspendThenHibernate"]
-            .map(last)
-            .iter()
-            .all(|value| value.is_none_or(is_off));
+    // systemd prints its files in the order in which they apply.
+    let settings = root.query_briefly("systemd-analyze", &["cat-config", "systemd/sleep.conf"])?;
+    let is_off = |key| {
+        let value = settings.values(key).last()?.to_ascii_lowercase();
+        Some(["no", "n", "false", "f", "off", "0"].contains(&&*value))
+    };
 
-    is_masked || is_disallowed
+    for (index, (mode, key)) in SLEEP_MODES.into_iter().enumerate() {
+        // Unless it is set, a combined mode is off with either of the two basic ones.
+        let is_implied = index >= 2
+            && SLEEP_MODES[..2]
+                .iter()
+                .any(|(_, basic)| is_off(basic) == Some(true));
+        if !is_off(key).unwrap_or(is_implied)
+            && !is_masked(&format!("{mode}.target"))?
+            && !is_masked(&format!("systemd-{mode}.service"))?
+        {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 pub(super) fn watchdog(options: &Options, findings: &mut Findings) {
@@ -241,18 +260,18 @@ pub(super) fn watchdog(options: &Options, findings: &mut Findings) {
         name => name,
     };
 
-    let shown = root
-        .query(
-            "systemctl",
-            &[
-                "show",
-                "--property=WatchdogDevice,RuntimeWatchdogUSec,RebootWatchdogUSec",
-            ],
-        )
-        .unwrap_or_default();
+    let properties = "--property=WatchdogDevice,RuntimeWatchdogUSec,RebootWatchdogUSec,KExecWatchdogUSec";
+    let shown = root.query_briefly("systemctl", &["show", properties]);
+    if let Err(why) = &shown
+        && root.has("/run/systemd/system")
+    {
+        about.unanswered(Hazard::SharedWatchdog, "whether systemd uses the watchdog", why);
+    }
+
+    let shown = shown.unwrap_or_default();
     let is_on = |key| !["", "0"].contains(&shown.value(key));
     if device(shown.value("WatchdogDevice").as_ref()) == device(path)
-        && (is_on("RuntimeWatchdogUSec") || is_on("RebootWatchdogUSec"))
+        && (is_on("RuntimeWatchdogUSec") || is_on("RebootWatchdogUSec") || is_on("KExecWatchdogUSec"))
     {
         about.hazard(
             Hazard::SharedWatchdog,
@@ -260,8 +279,8 @@ pub(super) fn watchdog(options: &Options, findings: &mut Findings) {
                 "systemd may keep feeding the watchdog {}, which would prevent a reset",
                 path.display()
             ),
-            "Set RuntimeWatchdogSec=off and RebootWatchdogSec=off in /etc/systemd/system.conf, and run \
-             `systemctl daemon-reexec`",
+            "Set RuntimeWatchdogSec, RebootWatchdogSec and KExecWatchdogSec to off in /etc/systemd/system.conf, \
+             and run `systemctl daemon-reexec`",
         );
     }
 

@@ -2,6 +2,8 @@
 //! prevents startup. The others are warnings: they threaten only availability, or the host cannot confirm them.
 //!
 //! - `paths`, `storage`, `content`: storage paths, write caches and schedulers, and the data disks' contents.
+//! - `multipath`, `lvm`: questions to those programs. No check parses another program's configuration.
+//! - `image`: the owner and the share of an image file.
 //! - `boot_order`: mounts and iSCSI logins that are not retried.
 //! - `machine`: identity, watchdog, suspend and virtualization.
 //! - `environment`: the privileges and tools that affect the service.
@@ -10,13 +12,17 @@
 mod boot_order;
 mod content;
 mod environment;
+mod image;
+mod lvm;
 mod machine;
+mod multipath;
 mod paths;
 mod shares;
 mod storage;
 
-pub(super) use content::{examine as disk_contents, mountable};
+pub(super) use content::{Contents, mountable};
 pub(super) use environment::{address_conflicts, tools};
+pub(crate) use image::require_private_owner;
 pub(super) use paths::{below, bottom_disks, has_iscsi, stop_obstacle};
 pub(super) use shares::read_only as read_only_shares;
 pub(super) use storage::{scheduler, write_caches};
@@ -28,7 +34,6 @@ pub(super) fn from_settings(options: &Options, findings: &mut Findings) {
     if options.is_voter() {
         paths::names(options, findings);
         paths::connections(options, findings);
-        paths::foreign_keys(options, findings);
         machine::network(options, findings);
         machine::identity(options, findings);
         environment::reach_of_fence(options, findings);
@@ -39,8 +44,7 @@ pub(super) fn from_settings(options: &Options, findings: &mut Findings) {
 pub(super) fn risks(options: &Options, findings: &mut Findings) {
     paths::names(options, findings);
     paths::connections(options, findings);
-    paths::foreign_keys(options, findings);
-    machine::sleep(options, findings);
+    image::examine(options, findings);
     environment::tools(options, findings);
     environment::commands(options, findings);
     machine::identity(options, findings);
@@ -53,6 +57,8 @@ pub(super) fn tool_risks(options: &Options, findings: &mut Findings) {
     if options.replica.is_none() {
         paths::logins(options, findings);
     }
+    multipath::foreign_keys(options, findings);
+    machine::sleep(options, findings);
     machine::virtualization(options, findings);
     machine::watchdog(options, findings);
 }
@@ -61,12 +67,13 @@ pub(super) fn tool_risks(options: &Options, findings: &mut Findings) {
 pub(super) fn storage_paths(options: &Options, findings: &mut Findings) {
     paths::names(options, findings);
     paths::connections(options, findings);
-    paths::foreign_keys(options, findings);
+    multipath::foreign_keys(options, findings);
     paths::logins(options, findings);
 }
 
 /// The checks that can find a hazard in the host or the service, for startup. Each mount checks the storage paths and caches.
 pub(super) fn hazards(options: &Options, findings: &mut Findings) {
+    image::examine(options, findings);
     machine::identity(options, findings);
     machine::virtualization(options, findings);
     machine::sleep(options, findings);
@@ -81,7 +88,9 @@ pub(super) fn from_probes(setup: &Setup, findings: &mut Findings) {
     let options = &setup.options;
     if options.is_voter() {
         paths::logins(options, findings);
-        content::examine(options, findings);
+        multipath::foreign_keys(options, findings);
+        Contents::read(options, findings).examine(options, findings);
+        image::examine(options, findings);
         machine::virtualization(options, findings);
         machine::sleep(options, findings);
         machine::watchdog(options, findings);

@@ -15,8 +15,6 @@ use crate::sys::inspect;
 use crate::sys::root::Root;
 use crate::untrusted::shell_line;
 
-const MULTIPATH_SETTINGS: [&str; 2] = ["/etc/multipath.conf", "/etc/multipath/conf.d"];
-
 const TIME_TO_WAIT: &str = "node.session.iscsi.DefaultTime2Wait";
 
 fn devices(options: &Options) -> BTreeSet<PathBuf> {
@@ -191,7 +189,8 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Topi
                  arrive"
             ),
             format!(
-                "Set `fast_io_fail_tmo {least}` in /etc/multipath.conf, and run `multipathd reconfigure`"
+                "Set `fast_io_fail_tmo {least}` in the section `overrides` of /etc/multipath.conf, and run \
+                 `multipathd reconfigure`"
             ),
         );
     }
@@ -259,83 +258,4 @@ pub(super) fn logins(options: &Options, findings: &mut Findings) {
             ),
         }
     }
-}
-
-/// Checks that multipathd has no reservation key of its own, with which it could undo a SCSI fence.
-pub(super) fn foreign_keys(options: &Options, findings: &mut Findings) {
-    if !options.is_scsi() {
-        return;
-    }
-    let root = &options.root;
-    let uuids = multipath_uuids(&bottom_disks(options));
-
-    for file in root.configuration_files(&MULTIPATH_SETTINGS) {
-        if uuids
-            .iter()
-            .any(|uuid| !multipath_values(&root.text(&file), uuid, "reservation_key").is_empty())
-        {
-            findings.about(Topic::Reservations).hazard(
-                Hazard::ReservationKey,
-                "multipathd has a reservation_key, so it could register a fenced host again",
-                format!(
-                    "Remove that line for these disks from {}, and run `multipathd reconfigure`",
-                    file.display()
-                ),
-            );
-        }
-    }
-}
-
-/// Whether multipath is set to fail a write to this disk after the loss of its last path.
-pub(super) fn fails_without_path(options: &Options, node: &Path) -> bool {
-    let root = &options.root;
-    let files = root.configuration_files(&MULTIPATH_SETTINGS);
-    let configurations: Vec<_> = files.into_iter().map(|file| root.text(&file)).collect();
-
-    multipath_uuids(&below(&options.root, [node.to_owned()]))
-        .iter()
-        .any(|uuid| {
-            let retries: Vec<_> = configurations
-                .iter()
-                .flat_map(|configuration| multipath_values(configuration, uuid, "no_path_retry"))
-                .collect();
-            // Any setting other than `queue` fails the write eventually. An absent setting proves nothing.
-            !retries.is_empty() && !retries.contains(&"queue")
-        })
-}
-
-fn multipath_uuids(paths: &BTreeSet<BlockDevice>) -> Vec<String> {
-    paths
-        .iter()
-        .filter_map(|disk| disk.multipath_above()?.text("dm/uuid"))
-        .collect()
-}
-
-/// What a multipath.conf sets a key to for the device with this UUID: in its own section, or in one for all.
-fn multipath_values<'a>(configuration: &'a str, uuid: &str, key: &str) -> Vec<&'a str> {
-    let value = |words: &[&'a str], key: &str| {
-        let value = words.iter().skip_while(|word| **word != key).nth(1)?;
-        Some(value.trim_matches('"'))
-    };
-
-    configuration_sections(configuration)
-        .iter()
-        .filter(|words| value(words, "wwid").is_none_or(|wwid| uuid.strip_prefix("mpath-") == Some(wwid)))
-        .filter_map(|words| value(words, key))
-        .collect()
-}
-
-/// The words between each brace and the next, without comments.
-fn configuration_sections(configuration: &str) -> Vec<Vec<&str>> {
-    let mut sections = vec![Vec::new()];
-    let lines = configuration
-        .lines()
-        .filter_map(|line| line.split(['#', '!']).next());
-    for word in lines.flat_map(str::split_whitespace) {
-        match sections.last_mut() {
-            Some(section) if !word.contains(['{', '}']) => section.push(word),
-            _ => sections.push(Vec::new()),
-        }
-    }
-    sections
 }

@@ -7,6 +7,7 @@ out=$1 kernel=${2:-}
 suite=$(. /etc/os-release; echo "$VERSION_CODENAME")
 packages=systemd-sysv,dbus,udev,kmod,ifupdown,iproute2,e2fsprogs,xfsprogs,nfs-common,nfs-kernel-server
 packages=$packages,open-iscsi,tgt,etcd-client,user-mode-linux,busybox-static,dmsetup,nbd-client,sg3-utils
+packages=$packages,lvm2,multipath-tools
 fail() { echo "$1" >&2; exit 1; }
 
 mkdir -p "$out"
@@ -53,6 +54,8 @@ for version in $(ls /lib/modules); do depmod "$version"; done
 rm -f /var/lib/dbus/machine-id /etc/hostname /etc/hosts /etc/iscsi/initiatorname.iscsi /etc/systemd/journald.conf
 # Only the NAS enables these again.
 systemctl disable nfs-server tgt
+# Only one scenario starts multipathd, and none needs LVM's daemons.
+systemctl disable multipathd.service multipathd.socket lvm2-monitor lvm2-lvmpolld.socket dm-event.socket blk-availability
 # A getty would take the shell's terminal. The others cost CPU time, and no scenario needs them.
 systemctl mask getty.target timers.target e2scrub_reap.service modprobe@.service dev-mqueue.mount \
     ifupdown-pre.service kmod-static-nodes.service nfs-blkmap.service

@@ -4,6 +4,7 @@ mod clients;
 mod cluster;
 mod machines;
 mod manual;
+mod owners;
 mod scenarios;
 mod setups;
 
@@ -35,7 +36,7 @@ type Lab = lab::Lab<3>;
 ///
 /// A power cut loses a guest's page cache, but no write that has reached its virtual disk. The guests are
 /// slow, so the printed times are not benchmarks. On a busy machine, use --jobs 1. No scenario uses the
-/// default silence, or the default timeout of the replication link. `cargo xtask scsi` tests multipath,
+/// default silence, or the default timeout of the replication link. `cargo xtask scsi` tests lost paths,
 /// fence agents and watchdogs.
 #[derive(clap::Args)]
 pub(crate) struct Options {

@@ -8,6 +8,7 @@ use ostrakon_harness::failure::{Result, ensure};
 use super::Lab;
 use super::cluster::{COMMAND_LIMIT, Cluster, FAILOVER_LIMIT, RECOVERY_LIMIT, STOP_LIMIT};
 use super::manual::{Manual, replace};
+use super::owners;
 use super::setups::{self, LUNS};
 use crate::lab::{Node, Outcome, within};
 
@@ -41,10 +42,16 @@ pub(super) enum Scenario {
     PowerCut,
     /// The leader stops its voter before it unmounts the witness, and boots without an ordering cycle
     Shutdown,
-    /// Commands explain a squashed root, a mount that is not retried, and a stale share
+    /// Commands explain a squashed root, a witness of nobody, a mount that is not retried, and a stale share
     NfsAdvice,
     /// A leader is killed while its write is queued on NFS, and its restart waits for that write
     KilledOnNfs,
+    /// `check` finds the queueing and the reservation key that multipathd has in effect
+    Multipath,
+    /// `check` finds the volumes that LVM activates at boot, and the unlisted disks of a group
+    Lvm,
+    /// `check` finds what starts a unit, the sleep modes, and systemd's watchdog
+    Systemd,
 }
 
 impl Scenario {
@@ -61,6 +68,9 @@ impl Scenario {
             Self::Shutdown => shutdown(&mut setups::nfs_witness(lab, manual)?),
             Self::NfsAdvice => nfs_advice(lab, manual),
             Self::KilledOnNfs => killed_on_nfs(lab, manual),
+            Self::Multipath => owners::multipath(lab, manual),
+            Self::Lvm => owners::lvm(lab, manual),
+            Self::Systemd => owners::systemd(lab, manual),
         }
     }
 }
@@ -232,6 +242,17 @@ fn nfs_advice(mut lab: Lab, manual: &Manual) -> Result<()> {
     lab.run_ok(Node::Nas, "mkdir /srv/nas/root-only")?;
     let create = setups::create_script(&manual.replicated, "/mnt/nas/root-only/witness");
     expect_output(&mut lab, Node::A, &create, "root_squash")?;
+    let default_export =
+        "install -d -o nobody -g nogroup /srv/squashed; exportfs -o rw,sync '*:/srv/squashed'";
+    lab.run_ok(Node::Nas, default_export)?;
+    let mount = format!(
+        "mkdir /mnt/squashed; mount {}:/srv/squashed /mnt/squashed",
+        Node::Nas.ip()
+    );
+    lab.run_ok(Node::A, &mount)?;
+    let create = setups::create_script(&manual.replicated, "/mnt/squashed/witness");
+    expect_output(&mut lab, Node::A, &create, "hazard nobody-owner")?;
+    lab.run_ok(Node::A, "umount /mnt/squashed")?;
 
     let mut cluster = setups::start_store(lab, &manual.replicated, witness)?;
     let lab = &mut cluster.lab;

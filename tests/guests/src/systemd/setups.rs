@@ -13,9 +13,10 @@ use super::manual::{Manual, Tutorial, replace};
 use crate::lab::{Node, within};
 
 /// tgt derives these names from the numbers of the target and the LUN.
-pub(super) const LUNS: [&str; 2] = [
+pub(super) const LUNS: [&str; 3] = [
     "/dev/disk/by-id/scsi-360000000000000000e00000000010001",
     "/dev/disk/by-id/scsi-360000000000000000e00000000010002",
+    "/dev/disk/by-id/scsi-360000000000000000e00000000010003",
 ];
 
 /// A guest can stall for longer than the default allows.
@@ -48,7 +49,7 @@ pub(super) fn service(mut lab: Lab, manual: &Manual) -> Result<Cluster> {
     }
     share_by_iscsi(&mut lab, manual, &["8M", "320M"])?;
     let service = &manual.service;
-    let [votes, data] = LUNS;
+    let [votes, data, _] = LUNS;
     let with_luns = |text: &str| {
         text.replace("/dev/disk/by-id/VOTES", votes)
             .replace("/dev/disk/by-id/DATA", data)
@@ -91,7 +92,7 @@ pub(super) fn share_by_nfs(lab: &mut Lab, manual: &Manual) -> Result<()> {
     Ok(())
 }
 
-fn share_by_iscsi(lab: &mut Lab, manual: &Manual, sizes: &[&str]) -> Result<()> {
+pub(super) fn share_by_iscsi(lab: &mut Lab, manual: &Manual, sizes: &[&str]) -> Result<()> {
     let mut target = format!(
         "<target iqn.2026-01.ostrakon:disks>\nwrite-cache off\n{}\n",
         manual.target

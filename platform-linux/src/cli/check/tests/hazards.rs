@@ -152,7 +152,7 @@ fn check_lists_every_hazard_and_accepts_only_the_named_ones() {
 fn host_hazards_need_a_volume_that_another_machine_can_open() {
     let host = Host::new();
     host.sh(VIRTUAL_MACHINE)
-        .sh("mkdir -p proc/vz run/systemd/system; put sys/power/state mem; agent fence_dummy")
+        .sh("mkdir -p proc/vz; masked; agent fence_dummy")
         .sh("rm sys/class/block/sda; cp dev/sda dev/loop0; disk loop0; fact loop0/loop/backing_file $R/dev/sda")
         .sh("fact loop0/queue/write_cache 'write back'");
     let all = [
@@ -169,6 +169,7 @@ fn host_hazards_need_a_volume_that_another_machine_can_open() {
         ("ext4", "192.0.2.1:340", &["daemon-client"]),
         ("nfs4", "192.0.2.1:340", &all),
         ("fuse.glusterfs", "192.0.2.1:340", &all),
+        ("gpfs", "192.0.2.1:340", &all),
     ] {
         host.sh(&format!("mounted $R/dev {filesystem} ro"));
         for device in ["dev/sda", "dev/loop0"] {
@@ -187,9 +188,8 @@ fn passing_state_and_unknown_setting_block_nothing() {
     host.sh("session state FAILED; session targetname iqn.a; fact sdb/device/state transport-offline")
         .sh("program iscsiadm 'exit 1'; program lvm 'exit 1'; fact sdb/dm/uuid LVM-1")
         .sh(NVME)
-        .sh("rm sys/class/block/nvme0n1/device/kato; : >dev/nvme0n1")
-        .sh("disk md0; fact md0/md/level raid0; mkdir etc; ln -s mdadm.conf etc/mdadm.conf");
-    let line = "--fence script:true --disk @/dev/sdb --disk @/dev/nvme0n1 --disk @/dev/md0 -- true";
+        .sh("rm sys/class/block/nvme0n1/device/kato; : >dev/nvme0n1");
+    let line = "--fence script:true --disk @/dev/sdb --disk @/dev/nvme0n1 -- true";
 
     let findings = at_start(host.options(line));
     assert!(
@@ -279,15 +279,13 @@ fn private_locks_endanger_only_a_seat() {
     let locks = RuntimeDir::default_dir().path().join("ostrakon");
     let shared = format!("mounted {} ext4 rw", locks.display());
     let finding = "hazard private-locks: --volume /run/ostrakon";
-    host.changes(
-        finding,
-        "--seat 1",
-        "touch .dockerenv; mounted / overlay rw",
-        &shared,
-    );
+    host.changes(finding, "--seat 1", "container; mounted / overlay rw", &shared);
 
     host.sh("mounted / overlay rw");
     host.differs(finding, "[--seat 1|--fence script:true]");
+
+    host.sh("touch .dockerenv; ln -sfn 'pid:[4026531836]' proc/self/ns/pid");
+    host.expect(false, finding, "--seat 1");
 }
 
 #[test]
@@ -301,19 +299,99 @@ fn reservations_on_a_fabric_do_not_cover_a_paused_machine() {
 }
 
 #[test]
-fn reservation_key_of_another_disk_is_harmless() {
+fn silent_program_blocks_nothing_but_is_a_risk_until_it_answers() {
+    for (line, name, silent, harmless, harmful) in [
+        (
+            "--fence scsi --disk @/dev/dm-0",
+            "reservation-key",
+            "multipath",
+            "multipathd 'on|0'",
+            "multipathd 'on|0' 0x1",
+        ),
+        (
+            "--fence script:true --disk @/dev/dm-0",
+            "ext4-fsync",
+            r"bytes 1080 '\0123\0357'; multipath; cp dev/sdb dev/dm-0",
+            "multipathd 'on|0'",
+            "multipathd '-|0'",
+        ),
+        (
+            "--fence script:true --disk @/dev/sdb",
+            "autoactivation",
+            "fact sdb/dm/uuid LVM-1",
+            r#"program lvm '[ $1 != lvs ] || echo "data||a||0|0|1"'"#,
+            r#"program lvm '[ $1 != lvs ] || echo "data||a||0|1|1"'"#,
+        ),
+    ] {
+        let host = Host::new();
+        host.sh(silent);
+        assert_eq!(refused(host.options(line)), [""; 0]);
+        let has = |findings: Vec<Finding>, words: &str| {
+            findings.iter().any(|each| each.to_string().contains(words))
+        };
+
+        // A leader runs only these two checks.
+        let (leader, _) = Setup::examine_for_start(host.options(line));
+        leader.examine_paths();
+        assert!(has(leader.risks(None), "cannot determine"), "{name}");
+        assert!(has(leader.tool_risks(), "cannot determine"), "{name}");
+
+        host.sh(harmful);
+        assert!(has(leader.tool_risks(), &format!("hazard {name}:")));
+        host.sh(harmless);
+        assert!(!has([leader.tool_risks(), leader.risks(None)].concat(), name));
+
+        host.sh("rm sbin/*");
+        let (accepting, _) =
+            Setup::examine_for_start(host.options(&format!("--accept-hazard {name} {line}")));
+        assert!(!has(while_running(&accepting), "cannot determine"), "{name}");
+    }
+}
+
+#[test]
+fn image_on_smb_is_refused() {
     let host = Host::new();
-    let key = |wwid| {
-        format!(
-            r"put etc/multipath.conf 'multipaths {{\nmultipath {{\nwwid {wwid}\nreservation_key 1\n}}\n}}'"
-        )
-    };
-    host.sh("multipath");
+    host.sh("rm sys/class/block/sda");
     host.changes(
-        "hazard reservation-key: ",
-        "--fence scsi --disk @/dev/dm-0",
-        &key(1),
-        &key(2),
+        "hazard network-share: on SMB",
+        "--fence script:true --server-addr 192.0.2.1:340",
+        "mounted $R/dev cifs rw,hard",
+        "mounted $R/dev nfs4 rw,hard",
+    );
+}
+
+#[test]
+fn fenced_client_checks_its_data_disks() {
+    let host = Host::new();
+    host.sh(NVME);
+    let examine =
+        |line| crate::setup::examine_client_disks(host.options(line)).map_err(|found| found.message());
+    assert_eq!(examine("--disk @/dev/sdb"), Ok(None));
+    assert_eq!(examine("--disk @/dev/nvme0n1"), Ok(Some(Duration::from_secs(47))));
+    assert_eq!(
+        examine("--disk @/dev/nvme0n1 --accept-hazard short-io-timeout"),
+        Ok(None)
+    );
+
+    // The client does not write to the volume.
+    host.sh("fact sda/queue/write_cache 'write back'");
+    assert_eq!(examine("--disk @/dev/sdb"), Ok(None));
+    host.sh("fact sdb/queue/write_cache 'write back'");
+    assert!(
+        examine("--disk @/dev/nvme0n1 --disk @/dev/sdb")
+            .unwrap_err()
+            .starts_with("hazard volatile-cache")
+    );
+    assert_eq!(
+        examine("--disk @/dev/sdb --accept-hazard volatile-cache"),
+        Ok(None)
+    );
+
+    host.sh("multipath");
+    assert!(
+        examine("--disk @/dev/sdb")
+            .unwrap_err()
+            .starts_with("hazard single-path")
     );
 }
 

@@ -35,8 +35,26 @@ session() { disk sdb session1; put "sys/devices/session1/iscsi_session/session1/
 multipath() {
     disk dm-0
     fact dm-0/dm/uuid mpath-1
+    fact dm-0/dm/name mpatha
     link sys/class/block/dm-0/slaves/sdb sys/class/block/sdb
     link sys/class/block/sdb/holders/dm-0 sys/class/block/dm-0
+}
+
+# multipathd QUEUEING [KEY [QUEUE_WITHOUT_DAEMON]]: what it shows of dm-0, after another map
+multipathd() {
+    program multipathd "case \$2 in maps) echo '2|off|0'; echo '1|$1';; map) echo ${2:-none};;
+        config) echo '  queue_without_daemon \"${3:-yes}\"';; esac"
+}
+
+# container: puts this process into a PID namespace of its own
+container() { mkdir -p proc/self/ns; ln -sfn 'pid:[4026532200]' proc/self/ns/pid; }
+
+# masked UNITS: a running systemd on a host that can sleep
+masked() {
+    mkdir -p run/systemd/system
+    put sys/power/state mem
+    program systemctl "case ' $* ' in *\" \$4 \"*) echo LoadState=masked;; *) echo LoadState=loaded;; esac"
+    says systemd-analyze '#AllowSuspend=yes'
 }
 
 # mounted DIRECTORY TYPE OPTIONS

@@ -24,20 +24,17 @@ fn checks_host_settings() {
             "put proc/version 'Linux version 4.4.0 #1 SMP Sun Jan 10 15:06:54 PST 2016'",
             "put proc/version 'Linux version 6.1.0'",
         ),
+        ("warning machine: private lock directory", "container", &shared),
+        ("hazard suspend: sleep.target", "masked", "masked sleep.target"),
         (
-            "warning machine: private lock directory",
-            "touch .dockerenv",
-            &shared,
+            "hazard suspend: sleep.target",
+            "masked suspend.target hibernate.target hybrid-sleep.target",
+            "masked suspend.target hibernate.target hybrid-sleep.target systemd-suspend-then-hibernate.service",
         ),
         (
             "hazard suspend: sleep.target",
-            "mkdir -p run/systemd/system etc/systemd/system; put sys/power/state mem",
-            "ln -s /dev/null etc/systemd/system/sleep.target",
-        ),
-        (
-            "hazard suspend: sleep.target",
-            "rm etc/systemd/system/sleep.target; put etc/systemd/sleep.conf AllowSuspend=no",
-            "put etc/systemd/sleep.conf.d/a.conf AllowHibernation=no",
+            r"masked; says systemd-analyze 'AllowSuspend=no\nAllowHibernation=no\nAllowSuspend=yes'",
+            r"says systemd-analyze 'AllowSuspend=no\nAllowHibernation=no'",
         ),
         (
             "hazard virtual-machine: a pause",

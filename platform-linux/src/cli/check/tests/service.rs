@@ -41,6 +41,15 @@ fn checks_resources_named_by_options() {
         ("refusal disk: no disks configured", "[|--disk none] -- true"),
         ("warning program: is empty", "--check '[ |true]' -- true"),
         ("hazard daemon-client: through a daemon", "-- [virsh|true]"),
+        ("hazard daemon-client: systemd-run", "-- systemd-run [|--scope] a"),
+        (
+            "hazard daemon-client: docker",
+            "--on-deposed 'docker start b' -- sh -c 'cd /; [|echo] docker run a'",
+        ),
+        (
+            "refusal options: with docker",
+            "--filesystem /a=/b -- env A=1 [|echo] docker run a",
+        ),
         (
             "warning program: --check",
             "--check '[@/none|/bin/sh] -q' -- true",
@@ -75,6 +84,9 @@ fn checks_systemd_units() {
         ("refusal unit: CollectMode", "CollectMode=inactive-or-failed"),
         ("refusal unit: systemctl stop a", "ActiveState=active"),
         ("hazard unit-trigger: a.socket", "TriggeredBy=a.socket"),
+        ("hazard unit-trigger: b.service", "BoundBy=b.service"),
+        ("hazard unit-trigger: b.service", "OnFailureOf=b.service"),
+        ("hazard unit-trigger: b.service", "OnSuccessOf=b.service"),
     ] {
         host.changes(finding, "--unit a", &format!("unit '{shown}'"), "unit ''");
     }

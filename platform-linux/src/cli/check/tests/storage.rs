@@ -71,7 +71,7 @@ fn checks_io_scheduler_and_suspend() {
     };
     let store = StoreOptions::default();
     format_with(&host.path("new"), &options, Some(store)).unwrap();
-    host.sh("cp new dev/sda; mkdir -p run/systemd/system; put sys/power/state mem");
+    host.sh("cp new dev/sda; masked");
     host.changes(
         "warning scheduler: mq-deadline",
         SERVICE,
@@ -156,8 +156,8 @@ fn checks_storage_paths_and_timeouts() {
     host.changes(
         "hazard reservation-key: reservation_key",
         "--fence scsi --disk @/dev/dm-0",
-        r"put etc/multipath.conf 'defaults {\n\treservation_key file\n}'",
-        "sed -i 's/res/#res/' etc/multipath.conf",
+        "multipathd 'on|0' 0x1:aptpl",
+        "multipathd 'on|0' none",
     );
     host.sh("disk nvme0n1; cd sys/devices/nvme0n1; put device/transport tcp; put device/kato 5; put queue/io_timeout 30000");
     host.differs(
@@ -198,8 +198,20 @@ fn checks_ext4_features() {
         "hazard ext4-journal: runs e2fsck",
         "--disk @/dev/sdb -- sh -c '[/sbin/e2fsck -p a;|] b'",
     );
-    let queue = r#"put etc/multipath.conf 'no_path_retry "queue"\nqueue_without_daemon yes'"#;
-    host.changes("warning content: fsync", SERVICE, ":", queue);
+    for harmless in [
+        "git fsck",
+        "ls /srv/mount",
+        "mount -t tmpfs a b",
+        "mount --bind a b",
+        "e2fsck -n a",
+    ] {
+        host.expect(
+            false,
+            "hazard ext4-journal: ",
+            &format!("--disk @/dev/sdb --on-elected '{harmless}'"),
+        );
+    }
+    host.expect(true, "warning content: fsync", SERVICE);
     host.differs(
         "hazard ext4-fsync: fsync",
         "--disk @/dev/sdb --fence [scsi|script:true]",
@@ -212,14 +224,21 @@ fn checks_ext4_features() {
     );
 
     host.sh("multipath; cp dev/sdb dev/dm-0");
-    for retries in ["fail", "12"] {
-        host.changes(
-            "hazard ext4-fsync: no_path_retry queue",
-            "--disk @/dev/dm-0 -- true",
-            &format!("put etc/multipath.conf 'defaults {{\\nno_path_retry {retries}\\n}}'"),
-            r"put etc/multipath.conf 'multipath {\nwwid 2\nno_path_retry fail\n}'",
-        );
+    let line = "--disk @/dev/dm-0 -- true";
+    for (fails, queues) in [
+        ("off|0", "on|1 queue_if_no_path"),
+        ("12 chk|1 queue_if_no_path", "on|1 queue_if_no_path"),
+        ("-|0", "-|1 queue_if_no_path"),
+    ] {
+        let [fails, queues] = [fails, queues].map(|shown| format!("multipathd '{shown}'"));
+        host.changes("hazard ext4-fsync: no_path_retry queue", line, &fails, &queues);
     }
+    host.changes(
+        "warning content: fsync",
+        line,
+        "multipathd 'on|0' none no",
+        "multipathd 'on|0'",
+    );
 }
 
 #[test]
@@ -242,7 +261,13 @@ fn checks_data_disk_contents() {
         "blocks content: holds btrfs",
         "--filesystem @/dev/sdb=/b,type=[ext4|btrfs] -- true",
     );
-    let lvm = |list| format!("program lvm 'case $1 in config) {list};; *) echo \"  data 1\";; esac'");
+    host.sh(
+        r"bytes 65672 '\02'; disk sdc; cp dev/sdb dev/sdc; bytes 65568 other; disk sdd; cp dev/sdb dev/sdd",
+    );
+    host.differs(
+        "hazard unlisted-device: 2 devices",
+        "--disk @/dev/sdb --disk @/dev/[sdc|sdd]",
+    );
     for (finding, spoil, mend) in [
         (
             "hazard unlisted-device: 3 devices",
@@ -255,33 +280,81 @@ fn checks_data_disk_contents() {
             r"bytes 55 '\04'",
         ),
         (
-            "warning activation: cannot determine from lvm",
-            "fact sdb/dm/uuid LVM-1",
-            "rm -r sys/devices/sdb/dm",
-        ),
-        (
-            "warning activation: cannot determine from lvm",
-            "bytes 512 LABELONE",
-            "says lvm 'data 0'",
-        ),
-        (
-            "hazard autoactivation: --setautoactivation n data",
-            &lvm("exit 5"),
-            "says lvm 'data 0'",
-        ),
-        (
-            "hazard autoactivation: autoactivation enabled, so",
-            &lvm("echo data/a"),
-            &lvm("echo system"),
-        ),
-        (
-            "hazard autoactivation: AUTO -all",
+            "hazard autoactivation: RAID",
             r"bytes 4096 '\0374N+\0251'",
-            "put etc/mdadm.conf 'AUTO -all'",
+            "bytes 4096 none",
+        ),
+        // Metadata 1.0 and 0.90.
+        (
+            "hazard autoactivation: RAID",
+            r"bytes 1040384 '\0374N+\0251'",
+            "bytes 1040384 none",
+        ),
+        (
+            "hazard autoactivation: RAID",
+            r"bytes 983040 '\0374N+\0251'",
+            "bytes 983040 none",
+        ),
+        (
+            "hazard autoactivation: RAID",
+            "fact sdb/md/level raid0",
+            "rm -r sys/devices/sdb/md",
         ),
     ] {
         host.changes(finding, SERVICE, spoil, mend);
     }
+}
+
+/// `cargo xtask guests lvm` runs the real program.
+#[test]
+fn asks_lvm_about_activation_and_the_disks_of_a_group() {
+    let host = Host::new();
+    host.sh("bytes 512 LABELONE; disk sdc; cp dev/sdb dev/sdc")
+        .sh(r#"program lvm 'cd "${0%/*}"; case "$*" in config|tags) cat $1;;
+            *--readonly*pv_name*) cat members;; *--readonly*) cat $1;; *) exit 5;; esac'"#);
+    let reset =
+        "cd sbin; put pvs 'data||1'; put lvs 'data|blue|a||0|1|1'; put members /dev/sdb; : >config; : >tags";
+
+    for (activates, does_not) in [
+        (":", "put lvs 'data||a||0|0|1'"),
+        (
+            r"put lvs 'data||a||0|1|0\ndata||b||0|1|1'",
+            "put lvs 'data||a||0|1|0'",
+        ),
+        (":", "put lvs 'data||a||1|1|1'"),
+        (": >lvs", "put pvs 'data||0'"),
+        (
+            r#"put config 'volume_list=["data"]'"#,
+            r#"put config 'volume_list=["system"]'"#,
+        ),
+        (
+            r#"put config 'volume_list=["@blue"]'"#,
+            r#"put config 'volume_list=["@red"]'"#,
+        ),
+        ("put tags blue", "put tags red"),
+        (
+            "put config 'read_only_volume_list=[]'",
+            "put config 'auto_activation_volume_list=[]'",
+        ),
+        (
+            r#"put config 'auto_activation_volume_list=["data/a"]'"#,
+            r#"put config 'auto_activation_volume_list=["data/b","system/data"]'"#,
+        ),
+    ] {
+        let [spoil, mend] = [format!("{reset}; {activates}"), format!("cd sbin; {does_not}")];
+        host.changes(
+            "hazard autoactivation: --setautoactivation n data",
+            SERVICE,
+            &spoil,
+            &mend,
+        );
+    }
+
+    host.sh(r"put sbin/members '/dev/sdb\n/dev/sdc'");
+    host.differs(
+        "hazard unlisted-device: /dev/sdc",
+        "--disk @/dev/sdb [|--disk @/dev/sdc]",
+    );
 }
 
 #[test]

@@ -271,3 +271,29 @@ fn hung_witness_blocks_neither_a_start_nor_a_command() -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+#[ignore = "needs root"]
+fn file_that_nobody_owns_and_can_reach_is_refused() -> Result<()> {
+    let Some(pair) = Pair::new()? else { return Ok(()) };
+    pair.sh(
+        "mount -t tmpfs -o mode=755 top /mnt; install -d -o 65534 -g 65534 /mnt/nas
+         touch /mnt/nas/old; chown 65534 /mnt/nas/old; truncate -s 16M /mnt/nas/old",
+    )?;
+    let refusal = "hazard nobody-owner";
+    pair.expect_output(3, "format /mnt/nas/old --quorum-count 1", refusal);
+    pair.expect_output(3, "mirror create /mnt/nas/old --copy other --size 16M", refusal);
+    pair.expect_output(
+        0,
+        "format /mnt/nas/old --quorum-count 1 --accept-hazard nobody-owner",
+        "",
+    );
+
+    let voter = "/mnt/nas/old --fence script:true --server-addr 192.0.2.1:340";
+    pair.expect_output(1, &format!("mount {voter}"), refusal);
+    pair.expect_output(1, &format!("check {voter}"), refusal);
+
+    pair.sh("chmod 700 /mnt")?;
+    pair.expect_output(0, "format /mnt/nas/old --quorum-count 1 --force", "");
+    Ok(())
+}

@@ -1,0 +1,39 @@
+//! The preflight checks of a fenced client's data disks. They are those of a voter's storage.
+
+use ostrakon_core::platform::time::Duration;
+
+use super::hazard::Deployment;
+use super::{Finding, Findings, Hazard, Options, advice, io_timeout};
+use crate::disk::Stack;
+
+/// Refuses a hazard of the data disks. `options` has them as `named_disks`, and the client's address as
+/// `server_addr`.
+///
+/// Returns the `io-timeout` that the voters need for these disks. `None` if that is certain or does not matter.
+pub(crate) fn examine_client_disks(mut options: Options) -> Result<Option<Duration>, Box<Finding>> {
+    let disks = options.data_disks();
+    let needed = io_timeout::least_of(&options.root, disks.clone());
+    options.io_timeout = options.io_timeout.max(needed);
+
+    // A client does not write to the volume, so a data disk takes its place in the checks.
+    let mut findings = Findings::default();
+    if let Some(first) = disks.first() {
+        let on_data_disks = Options {
+            device: first.clone(),
+            ..options.clone()
+        };
+        advice::storage_paths(&on_data_disks, &mut findings);
+        advice::write_caches(&on_data_disks, &Stack::default(), &mut findings);
+    }
+    if let Some(hazard) = findings.into_refused_hazards(&options).iter().next() {
+        return Err(Box::new(hazard.clone()));
+    }
+
+    // No voter starts with less than its volume needs.
+    let is_covered = needed <= io_timeout::least_of(&options.root, [options.device.clone()]);
+    let hazard = Hazard::ShortIoTimeout;
+    let is_moot = is_covered
+        || options.accepted_hazards.contains(&hazard)
+        || !Deployment::of(&options).refuses(hazard, &options);
+    Ok((!is_moot).then_some(needed))
+}
