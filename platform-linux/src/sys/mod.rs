@@ -21,7 +21,6 @@ pub(crate) mod processes;
 pub(crate) mod root;
 pub(crate) mod signature;
 pub(crate) mod tcp;
-pub(crate) mod temp_dir;
 
 pub(crate) use ostrakon_linux_shim::sys::{
     block_device, bounded, cached_path, child, devices, durable, inspect,

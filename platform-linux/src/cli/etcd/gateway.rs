@@ -21,6 +21,7 @@ pub use super::copied::Copied;
 pub use super::url::{Scheme, Url};
 use crate::cli::{self, Cli, Command, Exit, kv};
 use crate::gateway_support::warn;
+use crate::offline::mirror::select_temp_dir;
 pub use crate::placement::roster::{Fingerprint, Issuer, hand_over};
 pub use crate::problem::Problem;
 use crate::{machine, node, text_file};
@@ -125,6 +126,11 @@ fn prepare_serve_job() -> Result<Job, Exit> {
         options.replica.clone(),
     ));
     let (state, layout) = kv::read_store_layout(&options.device)?;
+    select_temp_dir(
+        &options.device,
+        options.replica.as_deref(),
+        options.undo_dir.as_deref(),
+    );
     for (option, limit, asked) in settings.chosen_limits() {
         if let Some(warning) = limit.warning(option, asked, &layout) {
             warn(warning);

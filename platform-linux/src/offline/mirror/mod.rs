@@ -16,6 +16,7 @@
 //! - `rekey`: replaces the secrets.
 //! - `rollback`: restores the state from before an interrupted resync.
 //! - `undo`: converts a replica back to a plain volume.
+//! - `key_files`: where any file with the keys of an encrypted store may go.
 //! - `undo_storage`: where the undo file and the exports may be created.
 //! - `upgrade`: converts the store to the newest format.
 
@@ -25,6 +26,7 @@ mod erase;
 mod export;
 mod growth;
 mod histories;
+mod key_files;
 mod location;
 mod locked;
 mod make;
@@ -45,6 +47,7 @@ pub(crate) use content::{
 pub(crate) use export::{Exports, verify_replica};
 pub(crate) use growth::{extend_replica, publish_limits};
 pub(crate) use histories::{Heartbeat, Rivalry};
+pub(crate) use key_files::select_temp_dir;
 pub(crate) use location::Location;
 pub(crate) use make::{CreateOptions, convert, convert_devices, create, renew_witness};
 use ostrakon_core::bounds::BLOCK_BYTES;

@@ -1,7 +1,6 @@
 //! Decides whether a replica's undo file and exports may be created in their directory.
 //!
-//! Both hold keys and values in plain text. So those of an encrypted replica stay on encrypted storage, unless the
-//! operator has named their directory with `--undo-dir`.
+//! Both hold keys and values, so the rule of `key_files` applies.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -13,16 +12,19 @@ use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{Identity, UNDO_HEADER};
 use rustix::io::Errno;
 
-use super::{Location, MirrorError, Result, codec};
+use super::{Location, MirrorError, Result, codec, key_files};
 use crate::disk::{BlockIo, IoError, UndoFile};
 use crate::problem::Problem;
-use crate::sys::block_device::Encryption;
 
 static ASSUMED_DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
 
 /// Makes this process look for undo files in `directory` too, whenever it opens a replica. The first call wins.
 pub(crate) fn assume_undo_dir(directory: &Path) {
     ASSUMED_DIRECTORY.get_or_init(|| directory.to_owned());
+}
+
+pub(super) fn assumed_undo_dir<'a>() -> Option<&'a Path> {
+    ASSUMED_DIRECTORY.get().map(PathBuf::as_path)
 }
 
 /// Where a voter keeps its undo file and its exports. All methods block if that filesystem hangs.
@@ -44,18 +46,12 @@ impl UndoStorage {
 
     /// For a tool, which only reads or deletes files: see [`assume_undo_dir`].
     pub(super) fn assumed(replica: &Path, identity: Identity, seat: SeatNumber) -> Self {
-        Self::of(
-            replica,
-            identity,
-            seat,
-            ASSUMED_DIRECTORY.get().map(PathBuf::as_path),
-        )
+        Self::of(replica, identity, seat, assumed_undo_dir())
     }
 
     /// Whether new files would be less encrypted than the replica, as far as sysfs shows.
     pub(crate) fn lacks_encryption(&self) -> bool {
-        let of_replica = Location::of(&self.replica).encryption();
-        of_replica != Encryption::Absent && Location::of(&self.file.new_path()).encryption() < of_replica
+        key_files::lacks_encryption(Location::of(&self.replica).encryption(), &self.file.new_path())
     }
 
     /// Refuses a directory in which no undo file or export may be created.

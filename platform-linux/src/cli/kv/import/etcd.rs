@@ -44,6 +44,8 @@ impl Converter {
     fn start(stdin: Stdio) -> Result<Self, CommandError> {
         let started = gateway_program()
             .map_err(failed)?
+            // Its own temporary files hold keys too.
+            .env("TMPDIR", tempfile::env::temp_dir())
             .stdin(stdin)
             .stdout(Stdio::piped())
             .spawn();

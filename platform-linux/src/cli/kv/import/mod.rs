@@ -35,6 +35,7 @@ use crate::cli::show::print_line;
 use crate::clock;
 use crate::kv::{Connection, Detail, Error, Failure, IMPORT_SLOT, Keys, Op, Range};
 use crate::offline::archive::describe_ended_leases;
+use crate::offline::mirror::select_temp_dir;
 use crate::stderr_log::log_error;
 use capacity::StoreSize;
 use input::Content;
@@ -93,6 +94,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
         layout: require_served(volume.layout()?.ok_or(Error::Store(Failure::NoStore))?)?,
         geometry: volume.open()?.state().geometry,
     };
+    select_temp_dir(volume.device(), None, None);
     let mut content = input::read(args, size)?;
     check_origin(args, &content)?;
 

@@ -12,7 +12,12 @@ use crate::kv::LeaseId;
 const WRITE_BYTES: usize = 256 << 10;
 
 pub(super) fn failed(error: io::Error) -> CommandError {
-    CommandError::failed("cannot buffer the keys in a temporary file under TMPDIR", &error)
+    let directory = tempfile::env::temp_dir();
+    let what = format!(
+        "cannot buffer the keys in a temporary file in {} (see TMPDIR)",
+        directory.display()
+    );
+    CommandError::failed(&what, &error)
 }
 
 /// The keys whose last line has a lease that the input lacks.

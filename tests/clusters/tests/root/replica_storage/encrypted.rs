@@ -4,7 +4,7 @@
 
 use std::fs::File;
 
-use ostrakon_harness::failure::{Result, ensure};
+use ostrakon_harness::failure::{Failure, Result, ensure};
 use ostrakon_harness::loop_device::LoopDevice;
 use ostrakon_harness::wait::retry;
 
@@ -192,5 +192,32 @@ fn undo_file_stays_at_its_path_until_its_resync_ends() -> Result<()> {
             ensure(count == 0, || format!("{count} undo files"))
         })?;
     }
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn import_is_spooled_only_to_encrypted_storage_or_memory() -> Result<()> {
+    let Some(site) = Site::new()? else {
+        return Ok(());
+    };
+    let replica = &site.replica.path;
+    let program = site.pair.hosts.command(1, "");
+    let program = program.get_program().display();
+
+    // The import waits for its input, so its open files show where it spools. It gets no further.
+    let script = format!(
+        "rm -f input; mkfifo input; exec 3<>input; echo '{{\"key\":\"Corinth\",\"value\":\"a\"}}' >&3
+         OSTRAKON_RUNTIME_DIR=$PWD/run1 TMPDIR=$PWD/state1 {program} kv import {replica} <input >/dev/null 2>&1 &
+         trap 'kill $!' EXIT
+         until ls -l /proc/$!/fd | grep deleted; do kill -0 $!; sleep 0.05; done"
+    );
+    let is_on_system_disk = || Ok::<_, Failure>(site.pair.sh(&script)?.contains("/state1/"));
+
+    assert!(is_on_system_disk()?);
+    site.show_as_encrypted(&site.replica)?;
+    assert!(!is_on_system_disk()?);
+    site.show_as_encrypted(&site.system_disk)?;
+    assert!(is_on_system_disk()?);
     Ok(())
 }
