@@ -11,11 +11,11 @@ use crate::disk::Access;
 use crate::host::Part;
 use crate::offline::Volume;
 use crate::placement::roster::AdminClient;
-use crate::placement::{CloneRecord, StateDir};
+use crate::placement::{CloneRecord, ClusterView, StateDir};
 
 /// Accept a disk or a filesystem that looks like a clone.
 ///
-/// A service does not start on a filesystem that lacks the stamp of its last start. After a deliberate
+/// A service does not start on a filesystem that lacks the stamp of its last run. After a deliberate
 /// restore, run this on one host. Its next start then accepts the filesystems as they are.
 ///
 /// Likewise, a voter does not lead after it has found a leader that its disk does not show. Run this on its host, as
@@ -27,7 +27,7 @@ use crate::placement::{CloneRecord, StateDir};
 pub(super) struct Args {
     /// Block device or image file
     device: PathBuf,
-    /// Also trust a proven clone whose original is lost, or clear a record from before 0.8.0
+    /// Also trust a disk or filesystem if another one may have newer writes, or clear a record from before 0.8.0
     #[arg(long)]
     accept_loss: bool,
 }
@@ -45,10 +45,10 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
             Part::copied_disk()
         )));
     }
-    let service_works = reply.is_some_and(|reply| reply.view().service_works());
+    let view = reply.as_ref().map(|reply| reply.view());
 
     match CloneRecord::find(&volume) {
-        None if waive_stamps(volume.state().volume, service_works)? => Ok(print_line(&format!(
+        None if waive_stamps(args, volume.state().volume, view.as_ref())? => Ok(print_line(&format!(
             "{device}: if the service next starts on this host, it accepts its filesystems as they are"
         ))),
         None => Ok(print_line(&format!(
@@ -80,18 +80,34 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
 
 /// Lets the next start on this host skip the check of the filesystems' stamps. Returns whether there was a
 /// reason for that: a refused start, or a stopped service, whose filesystems may have been restored.
-fn waive_stamps(volume: VolumeId, service_works: bool) -> Result<bool, Exit> {
+fn waive_stamps(args: &Args, volume: VolumeId, view: Option<&ClusterView<'_>>) -> Result<bool, Exit> {
+    let service_works = view.is_some_and(ClusterView::service_works);
+    let hosts = view
+        .and_then(ClusterView::bulletin)
+        .map_or(0, |bulletin| bulletin.hosts.len());
+    // A peer that had the newer data would be running the service.
+    let is_down_on_peer = hosts > 1 && !service_works;
+
     let mut has_waived = false;
     for state_dir in StateDir::all(volume) {
         let record = state_dir.stamp_record();
-        if let Some(stamp) = record.newest()
-            && (record.refusal().is_some() || !service_works)
-        {
-            state_dir
-                .waive_stamp(stamp)
-                .map_err(|error| Exit::Failed.because(error))?;
-            has_waived = true;
+        let is_refused = record.refusal().is_some();
+        let Some(stamp) = record.newest() else { continue };
+        if service_works && !is_refused {
+            continue;
         }
+
+        if is_refused && !record.is_own() && !is_down_on_peer && !args.accept_loss {
+            return Err(Exit::Refused.because(format_args!(
+                "{}: a filesystem of this host lacks writes that another host may still have. Attach the shared \
+                 disk. To discard those writes, run `ostrakon trust-disk NAME --accept-loss` on this host",
+                args.device.display()
+            )));
+        }
+        state_dir
+            .waive_stamp(stamp)
+            .map_err(|error| Exit::Failed.because(error))?;
+        has_waived = true;
     }
     Ok(has_waived)
 }

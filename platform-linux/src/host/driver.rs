@@ -574,6 +574,9 @@ impl<'a> Driver<'a> {
 
         if let Some(runner) = &mut system.tasks.runner {
             runner.stamp_check = steering.stamp_check;
+            if steering.renews_stamp {
+                runner.renew_stamp();
+            }
         }
         system.delays_unmount = steering.delays_unmount;
         if steering.switches_over {

@@ -28,6 +28,8 @@ pub(crate) struct Steering {
     pub course: ServicePolicy,
     /// What a start of the program checks on its filesystems. Applies until the next turn.
     pub stamp_check: Option<StampCheck>,
+    /// Ask the running service to renew the stamp of its filesystems.
+    pub renews_stamp: bool,
     /// Resign for a switchover, in which the program gets the timeout of a planned stop.
     pub switches_over: bool,
     /// Keeps a clean unmount from beginning. Applies until the next turn.

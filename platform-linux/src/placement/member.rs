@@ -9,12 +9,13 @@ use std::io;
 use ostrakon_core::format::ids::VolumeId;
 use ostrakon_core::mount::{Eagerness, Leadership};
 use ostrakon_core::platform::event::Event;
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::platform::time::{Duration, Instant, earliest};
 
 use super::bulletin::eagerness;
 use super::chunks::MESSAGE_BYTES_MAX;
 use super::clients::ConnectionTracker;
 use super::exchange::Exchange;
+use super::final_stamp::FinalStamp;
 use super::local_monitor::LocalMonitor;
 use super::network::{Loss, Network};
 use super::profile::ProfileReporter;
@@ -27,7 +28,7 @@ use super::{
 };
 use crate::clock;
 use crate::host::{HostEvent, Notice, Orders, ServicePolicy, Steering};
-use crate::program::service::Service;
+use crate::program::service::{Service, StampOutcome};
 use crate::program::{Condition, RunnerEvent, StopKind};
 use crate::untrusted::shorten;
 
@@ -63,6 +64,9 @@ pub(crate) struct Member {
     local_monitor: LocalMonitor,
     stamps: Stamps,
     stamp_file: StampFile,
+    /// Whether the service runs here, and its last stamp was written.
+    is_stamping: bool,
+    final_stamp: FinalStamp,
     exchange: Exchange,
     /// `None` for a service without floating IPs.
     clients: Option<ConnectionTracker>,
@@ -118,6 +122,8 @@ impl Member {
             service: service.clone(),
             stamps: Stamps::new(volume, &service.filesystems, stamp_file.saved.clone()),
             stamp_file,
+            is_stamping: false,
+            final_stamp: FinalStamp::default(),
             local_monitor: LocalMonitor::watch(state, service, orders)?,
             clients: ConnectionTracker::watch(&service.addresses)?,
             exchange: Exchange::new(POLL_INTERVAL),
@@ -273,6 +279,21 @@ impl Member {
         self.stamp_file.save(&self.stamps.record);
     }
 
+    /// Renews the stamp before a planned stop. Returns whether to request that renewal now.
+    fn advance_final_stamp(&mut self, now: Instant, board: &mut Board, is_leaving: bool) -> bool {
+        let is_asked = is_leaving || board.bulletin().heir().is_some() || self.own.obstacle.is_some();
+        if !self.is_stamping || !is_asked || self.stop_kind() != StopKind::Planned {
+            self.final_stamp = FinalStamp::Unwanted;
+            return false;
+        }
+        self.final_stamp.advance(now, self.stamps.record.newest(), board)
+    }
+
+    /// Whether a planned stop must wait for its stamp.
+    pub(super) const fn awaits_final_stamp(&self) -> bool {
+        self.final_stamp.deadline().is_some()
+    }
+
     /// Whether this host should run, keep or stop the service while it leads.
     fn service_action(&self, board: &Board) -> ServicePolicy {
         let has_successor = self.bulletin().is_some_and(Bulletin::has_successor);
@@ -283,7 +304,7 @@ impl Member {
             // An OCF agent's start cannot be interrupted, so an obstacle takes effect only afterwards.
             Some(_) if self.agent_starts => ServicePolicy::Run,
             // The service runs until the other hosts know who takes over.
-            Some(Obstacle::Standby) if has_successor => ServicePolicy::Keep,
+            Some(Obstacle::Standby) if has_successor || self.awaits_final_stamp() => ServicePolicy::Keep,
             Some(_) => ServicePolicy::Stop(self.stop_kind()),
             None if self.is_start_blocked(board) => ServicePolicy::Keep,
             None => ServicePolicy::Run,
@@ -390,12 +411,13 @@ impl Member {
         Some(())
     }
 
-    /// The first half of a loop iteration: acts on the bulletin.
+    /// The first half of a loop iteration: acts on the bulletin. `is_leaving` means that an unmount is ordered.
     pub(super) fn decide(
         &mut self,
         now: Instant,
         mount: &mut VoterMount,
         is_active: bool,
+        is_leaving: bool,
         roster: Option<&Roster>,
     ) -> Steering {
         let id = mount.rid().value();
@@ -416,6 +438,7 @@ impl Member {
         self.update_obstacle(now, &mut notices);
         mount.set_eagerness(eagerness(id, &self.own, self.bulletin(), self.best_standby));
 
+        let renews_stamp = self.advance_final_stamp(now, mount.service().board(), is_leaving);
         let policy = self.service_action(mount.service().board());
         let leads = matches!(mount.leadership(now), Leadership::Lead { .. });
         if leads && policy != ServicePolicy::Run && self.program == Activity::Settling {
@@ -429,6 +452,7 @@ impl Member {
         if leads && !self.own.directives.maintenance && !self.agent_starts {
             self.leave_flapping_link(mount, roster);
             if let Some(successor) = self.successor(mount)
+                && !self.awaits_final_stamp()
                 && (self.stop_kind() == StopKind::Unplanned || mount.service().board().prepare_stop(now))
             {
                 notices.push(Notice::HandOver(successor));
@@ -446,9 +470,10 @@ impl Member {
         Steering {
             course: policy,
             stamp_check: self.stamps.check(),
+            renews_stamp,
             switches_over,
             notices,
-            next_turn: for_clients,
+            next_turn: earliest(&[for_clients, self.final_stamp.deadline()]),
             ..Steering::default()
         }
     }
@@ -476,6 +501,7 @@ impl Member {
                 self.exchange = Exchange::new(POLL_INTERVAL);
                 self.program = Activity::Idle;
                 self.own.pid = None;
+                self.is_stamping = false;
                 self.agent_starts = false;
                 // Each mount has its own self-test.
                 self.own.is_unfenceable = false;
@@ -495,6 +521,12 @@ impl Member {
                 self.own.last_failure = Some(truncate_reason(why));
                 self.own.failures = self.own.failures.saturating_add(1);
             }
+            HostEvent::Notice(Notice::Program(RunnerEvent::Stamp(outcome))) => {
+                self.stamps.handle_outcome(outcome);
+                self.is_stamping = outcome.has_stamped();
+                // Renewals would flood the log.
+                return matches!(outcome, StampOutcome::Renewed(..));
+            }
             HostEvent::Notice(Notice::Program(event)) => {
                 self.agent_starts =
                     matches!(event, RunnerEvent::Started(..)) && self.service.launch.is_open_agent();
@@ -503,8 +535,10 @@ impl Member {
                         self.own.since_ms = clock::unix_ms();
                         self.own.pid = Some(*pid);
                     }
-                    RunnerEvent::Stamp(outcome) => self.stamps.handle_outcome(outcome),
-                    RunnerEvent::Gone(_) => self.own.pid = None,
+                    RunnerEvent::Gone(_) => {
+                        self.own.pid = None;
+                        self.is_stamping = false;
+                    }
                     _ => {}
                 }
                 if let Some(activity) = self.activity_after(event) {

@@ -19,7 +19,7 @@
 //! - [`Board`]: the leader's side.
 //! - `exchange`, `chunks`: the transport for reports, the bulletin and the roster.
 //! - `Member`: a host that may run the service.
-//! - `stamps`: the newest stamp of the service's filesystems.
+//! - `stamps`: the newest stamp of the service's filesystems. `final_stamp` renews it before a planned stop.
 //! - `poller`: the event loop side of an operator command.
 //! - `clients`: resets clients' TCP connections after a failover.
 //! - `network`: monitors a host's links, address and routes.
@@ -33,6 +33,7 @@ mod chunks;
 mod clients;
 mod clone_record;
 mod exchange;
+mod final_stamp;
 mod health;
 mod local_monitor;
 mod member;

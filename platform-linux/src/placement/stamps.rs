@@ -1,8 +1,8 @@
 //! Spreads and persists the newest stamp of the service's filesystems, against which the next start checks
 //! them (`program::service::stamp`).
 //!
-//! A *stamp* is a rising number that each start writes to the filesystems, so a clone or a restored copy
-//! lacks the newest one. With a *waiver* (`ostrakon trust-disk`), the operator accepts such a copy.
+//! A *stamp* is a rising number that a running service keeps writing to its filesystems, so a clone or a restored
+//! copy lacks the newest one. With a *waiver* (`ostrakon trust-disk`), the operator accepts such a copy.
 //!
 //! Each host repeats the newest announcement in its report, and adopts a newer one from any other report.
 //! So a host that was down learns of it from whichever host is up.
@@ -24,7 +24,7 @@ const FILESYSTEMS_MAX: usize = 32;
 /// A leader's statement that a stamp is durable.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Announcement {
-    stamp: Stamp,
+    pub(super) stamp: Stamp,
     /// For each of that leader's filesystems: a hash of its mount point, and whether it has the stamp.
     filesystems: Vec<(u32, bool)>,
     /// The stamp of the last start that `ostrakon trust-disk` has allowed.
@@ -40,11 +40,17 @@ pub(crate) struct StampRecord {
     directories: Vec<String>,
     /// Why this host's last start was refused, until the operator acts or a start succeeds.
     refusal: Option<String>,
+    /// Whether this host has written the newest stamp, so that no other host has newer data.
+    is_own: bool,
 }
 
 impl StampRecord {
     pub(crate) fn newest(&self) -> Option<Stamp> {
         Some(self.announcement.as_ref()?.stamp)
+    }
+
+    pub(crate) const fn is_own(&self) -> bool {
+        self.is_own
     }
 
     pub(crate) fn refusal(&self) -> Option<&str> {
@@ -123,9 +129,10 @@ impl Stamps {
         self.record.announcement.as_ref()
     }
 
-    /// A waiver ends with the next stamp, so it covers only one start.
+    /// A waiver outlasts the renewals of a service that runs elsewhere, and ends with the next start.
     fn is_waived(&self) -> bool {
-        self.waived.is_some() && self.waived == self.record.newest()
+        let both = self.waived.zip(self.record.newest());
+        both.is_some_and(|(waived, newest)| waived.has_same_start(newest))
     }
 
     pub(super) fn set_waived(&mut self, waived: Option<Stamp>) {
@@ -187,20 +194,26 @@ impl Stamps {
             }
         }
         self.record.announcement = Some(announcement.clone());
+        self.record.is_own = false;
     }
 
-    /// Handles the result of this host's own start.
+    /// Handles the result of this host's own start, or of a renewal.
     pub(super) fn handle_outcome(&mut self, outcome: &StampOutcome) {
         let (stamp, stamped) = match outcome {
-            StampOutcome::Stamped(stamp, stamped) => (*stamp, stamped),
-            StampOutcome::Refused(why) => return self.record.refusal = Some(why.clone()),
+            StampOutcome::Stamped(stamp, stamped) | StampOutcome::Renewed(stamp, stamped) => {
+                (*stamp, stamped)
+            }
+            StampOutcome::Refused(cause) => {
+                return self.record.refusal = Some(StampOutcome::with_remedy(cause));
+            }
         };
+        let is_start = matches!(outcome, StampOutcome::Stamped(..));
         self.forget_refusal();
 
         let restored = match self.announcement() {
             // A start under a waiver announces the restore, even if it could stamp nothing. So this arm
             // must come first.
-            _ if self.is_waived() => stamp,
+            _ if is_start && self.is_waived() => stamp,
             // The filesystems still have the last stamp, which remains worth checking.
             _ if stamped.is_empty() => return,
             known => known.map(|known| known.restored).unwrap_or_default(),
@@ -211,6 +224,7 @@ impl Stamps {
             filesystems: self.directories.iter().map(entry).collect(),
             restored,
         });
+        self.record.is_own = self.record.newest() == Some(stamp);
     }
 }
 
@@ -274,12 +288,29 @@ mod tests {
     }
 
     #[test]
+    fn waiver_outlasts_renewals_and_a_failed_renewal_is_not_announced() {
+        let [mut leader, mut standby] = [(); 2].map(|()| host(&["/a"], StampRecord::default()));
+        standby.hear(&start(&mut leader, 1, &["/a"]));
+        standby.set_waived(Some(Stamp(1, 0)));
+
+        leader.handle_outcome(&StampOutcome::Renewed(Stamp(1, 1), vec!["/a".to_owned()]));
+        leader.handle_outcome(&StampOutcome::Renewed(Stamp(1, 2), Vec::new()));
+        standby.hear(leader.announcement().unwrap());
+        assert_eq!(standby.record.newest(), Some(Stamp(1, 1)));
+        assert!(expected(&standby).is_empty());
+        assert!(leader.record.is_own() && !standby.record.is_own());
+
+        standby.hear(&start(&mut leader, 2, &["/a"]));
+        assert_eq!(expected(&standby), ["/a"]);
+    }
+
+    #[test]
     fn accepted_restore_covers_one_start_and_ends_the_refusals_of_all_hosts() {
         let [mut own, mut peer] = [(); 2].map(|()| host(&["/a"], StampRecord::default()));
         peer.hear(&start(&mut own, 1, &["/a"]));
         peer.handle_outcome(&StampOutcome::Refused("a clone".to_owned()));
         peer.hear(&start(&mut own, 2, &["/a"]));
-        assert_eq!(peer.record.refusal(), Some("a clone"));
+        assert!(peer.record.refusal().unwrap().starts_with("a clone. Attach"));
 
         own.set_waived(Some(Stamp(2, 0)));
         assert!(expected(&own).is_empty());

@@ -16,7 +16,7 @@ use ostrakon_core::platform::time::{Duration, Instant};
 use rustix::net::SendFlags;
 
 use super::monitor::RunMonitor;
-use super::service::{Launch, STAMP_VARIABLE, StampCheck, StampOutcome};
+use super::service::{Launch, RENEWAL_SIGNAL, STAMP_VARIABLE, StampCheck, StampOutcome};
 use super::wire::{Condition, Ending, RunDeadline, SupervisorCommand};
 use super::{
     OnExit, ProcessSettings, ProgramOptions, SUPERVISOR_ARGUMENT, StopKind, WITH_BLOCK_DEVICES, process,
@@ -397,6 +397,11 @@ impl Runner {
         if let Some(run) = &self.run {
             send_command(&run.socket, SupervisorCommand::Signal(signal));
         }
+    }
+
+    /// Asks the steward for a new stamp on the filesystems.
+    pub(crate) fn renew_stamp(&self) {
+        self.signal(RENEWAL_SIGNAL);
     }
 
     /// Whether no process of the program is left.

@@ -60,14 +60,17 @@ impl LoopExtension<NodeService> for VoterExtension<'_> {
         self.health.cloned_disk.receive(now, mount);
         self.spread_news(mount);
 
+        let is_ordered = self.health.orders.standing() == Order::Unmount && !mount.is_unmounting();
         let mut steering = Steering::default();
         if let Some(member) = &mut self.member {
-            steering = member.decide(now, mount, acts, self.health.roster.as_ref());
+            steering = member.decide(now, mount, acts, is_ordered, self.health.roster.as_ref());
             if std::mem::take(&mut member.wants_recheck) {
                 self.health.self_check.forget();
                 self.health.unreturned = UnreturnedHosts::default();
             }
         }
+        // The member may have news too.
+        self.spread_news(mount);
 
         self.health.own.fenced_hosts = self
             .health
@@ -82,10 +85,10 @@ impl LoopExtension<NodeService> for VoterExtension<'_> {
             .as_mut()
             .and_then(|member| member.send_report(now, mount));
 
-        let is_ordered = self.health.orders.standing() == Order::Unmount && !mount.is_unmounting();
         let board = mount.service().board();
         if board.marker_server().has_standbys() {
-            steering.delays_unmount = !is_ordered || !board.prepare_stop(now);
+            let awaits_stamp = self.member.as_deref().is_some_and(Member::awaits_final_stamp);
+            steering.delays_unmount = !is_ordered || awaits_stamp || !board.prepare_stop(now);
         }
         let for_marker = self.health.cloned_disk.finish_turn(now, mount, acts);
 

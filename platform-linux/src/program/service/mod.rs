@@ -53,7 +53,7 @@ pub(crate) use launch::{Launch, STOP_UNIT};
 pub(crate) use ocf::Ocf;
 pub(crate) use ocf::Timeouts;
 pub(super) use stamp::VARIABLE as STAMP_VARIABLE;
-pub(crate) use stamp::{Stamp, StampCheck, StampOutcome};
+pub(crate) use stamp::{RENEWAL_SIGNAL, Stamp, StampCheck, StampOutcome};
 pub(crate) use steward::run as run_steward;
 pub(crate) use user::User;
 pub(crate) use user::find_group;

@@ -14,15 +14,18 @@ pub(super) fn describe_program(event: &RunnerEvent) -> Description {
             json!({ "pid": pid, "term": ballot.term.0 }),
             format!("process {pid}, term {}", ballot.term),
         ),
-        RunnerEvent::Stamp(StampOutcome::Stamped(_, directories)) => new_description(
-            "filesystems_stamped",
-            json!({ "directories": directories }),
-            match &directories[..] {
-                [] => "none".to_owned(),
-                directories => directories.join(", "),
-            },
-        ),
-        RunnerEvent::Stamp(StampOutcome::Refused(why)) => {
+        RunnerEvent::Stamp(StampOutcome::Stamped(_, directories) | StampOutcome::Renewed(_, directories)) => {
+            new_description(
+                "filesystems_stamped",
+                json!({ "directories": directories }),
+                match &directories[..] {
+                    [] => "none".to_owned(),
+                    directories => directories.join(", "),
+                },
+            )
+        }
+        RunnerEvent::Stamp(StampOutcome::Refused(cause)) => {
+            let why = StampOutcome::with_remedy(cause);
             new_description("filesystem_refused", json!({ "message": why }), why.clone())
         }
         RunnerEvent::Condition(Condition::Launched) => {

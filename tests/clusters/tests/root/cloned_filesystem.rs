@@ -6,7 +6,7 @@ use ostrakon_harness::fixture::Node;
 use ostrakon_harness::fixture::disk_rig::{AGENT, DiskRig, command};
 use ostrakon_harness::wait::until;
 
-const REFUSAL: &str = "lacks the stamp of the service's last start";
+const REFUSAL: &str = "lacks the stamp of the last run";
 
 /// Each start of the service lists its filesystem in the rig's output.
 fn host(rig: &DiskRig, number: usize, mount_option: &str) -> Node {
@@ -76,10 +76,93 @@ fn drill_fails_on_a_cloned_data_disk_and_status_names_it_until_cleanup() {
     assert_eq!(drill.status.code(), Some(1), "{drill:?}");
     assert!(!has_run_on(&rig, "h1"));
     until("status to name the clone", || status(&rig).contains(REFUSAL));
+    assert!(!status(&rig).contains("[...]"), "{}", status(&rig));
     rig.fixture.expect(3, &["move", "IMAGE", "h1"]);
+
+    until("the service to return", || rig.output_lines().len() == 2);
+    until("trust-disk to need --accept-loss", || {
+        let trust = rig.fixture.run(&["trust-disk", "IMAGE"]);
+        String::from_utf8_lossy(&trust.stderr).contains("--accept-loss")
+    });
 
     rig.fixture.expect(0, &["cleanup", "IMAGE"]);
     until("status to forget it", || !status(&rig).contains(REFUSAL));
+}
+
+/// Gives the second host a copy of the disk that has the running service's stamp.
+fn clone_running_disk(rig: &DiskRig) {
+    let [beneath, clone] = ["beneath", "clone"].map(|name| rig.path(name));
+    let [from, to] = [format!("if={beneath}"), format!("of={clone}")];
+    command("dd", &[&from, &to, "bs=1M", "conv=notrunc,sparse"]).unwrap();
+}
+
+/// Waits until the second host has saved a stamp that is newer than every stamp on the disk now.
+fn await_renewal(rig: &DiskRig) {
+    let counter = |number| known_stamp(rig, number).and_then(|stamp| stamp[1].as_u64());
+    let before = counter(0);
+    until("a renewal", || counter(1) > before);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn clone_of_a_running_service_is_refused_after_a_crash() {
+    let Some(mut rig) = DiskRig::new("a clone of a running service") else {
+        return;
+    };
+    clone_disk(&mut rig);
+    let [first, mut second] = start_pair(&rig);
+    clone_running_disk(&rig);
+    await_renewal(&rig);
+
+    drop(first);
+    let refusal = second.wait("filesystem_refused").to_string();
+    assert!(refusal.contains("a clone or a restored copy"), "{refusal}");
+    assert!(!has_run_on(&rig, "h1"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn clone_from_just_before_a_planned_stop_is_refused() {
+    for stops_voter in [false, true] {
+        let Some(mut rig) = DiskRig::new("a fresh clone") else {
+            return;
+        };
+        clone_disk(&mut rig);
+        let [mut first, mut second] = start_pair(&rig);
+        clone_running_disk(&rig);
+
+        if stops_voter {
+            first.expect_clean_stop();
+        } else {
+            until("a move", || {
+                rig.fixture.run(&["move", "IMAGE", "h1"]).status.code() != Some(3)
+            });
+        }
+        let refusal = second.wait("filesystem_refused").to_string();
+        assert!(refusal.contains("a clone or a restored copy"), "{refusal}");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn stamp_that_the_service_removes_is_written_again() {
+    let Some(rig) = DiskRig::new("a removed stamp") else {
+        return;
+    };
+    let filesystem = format!("--filesystem={}={}", rig.disks[0], rig.path("folder0"));
+    let options = [AGENT, &[&filesystem, "--node=h0"]].concat();
+    let script = r#"python3 -c 'import os; os.removexattr(os.environ["FOLDER"], "trusted.ostrakon.stamp")' &&
+        echo removed >>$W; exec sleep 300"#;
+    let first = rig.host(0, &options, script);
+    rig.wait_for("removed");
+
+    let _second = host(&rig, 1, "rw");
+    until("a renewal", || {
+        known_stamp(&rig, 1)
+            .is_some_and(|stamp| stamp[1].as_u64().is_some_and(|counter| counter % (1 << 32) > 0))
+    });
+    drop(first);
+    rig.wait_for("h1 lost+found");
 }
 
 #[test]

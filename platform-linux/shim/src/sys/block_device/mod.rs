@@ -69,6 +69,12 @@ impl Sysfs {
         })
     }
 
+    /// Whether this device is mounted as an ext4 with a journal.
+    pub fn has_ext4_journal(&self, device: Device) -> bool {
+        let directory = self.0.join("fs/ext4").join(self.device(device).name());
+        inspect::text(&directory.join("journal_task")).is_some_and(|task| task != "<none>")
+    }
+
     /// The errors of a mounted ext4 since its last `e2fsck`.
     pub fn ext4_errors(&self, device: Device) -> Option<u64> {
         let directory = self.0.join("fs/ext4").join(self.device(device).name());
