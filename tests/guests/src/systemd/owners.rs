@@ -13,7 +13,7 @@ const SILENT: &str = "cannot determine";
 /// Runs `check` on the first host, and requires each text to be there, or with a leading `!` to be absent.
 fn expect(lab: &mut Lab, options: &str, texts: &[&str]) -> Result<()> {
     let command = format!(
-        "ostrakon check {} --server-addr {}:340 {options} || true",
+        "ostrakon check {} --json --server-addr {}:340 {options} || true",
         LUNS[0],
         Node::A.ip()
     );
