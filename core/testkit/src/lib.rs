@@ -40,7 +40,7 @@ pub use hardware::Hardware;
 pub use pair::Pair;
 pub use power_cuts::{PowerCut, for_each_power_cut};
 pub use setup::{Latency, Setup};
-pub use world::{MediumFault, Traffic, WireFault, peer};
+pub use world::{BadBlock, FenceFault, MediumFault, Traffic, WireFault, peer};
 
 // For ostrakon's own simulators. It may change in any release.
 #[doc(hidden)]

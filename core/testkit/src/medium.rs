@@ -1,8 +1,10 @@
 //! The faults of the card and the FRAM, and their replacement.
 
+use ostrakon_kit::BlockNo;
+use ostrakon_kit::bounds::BLOCK_BYTES;
 use ostrakon_kit::volume::Slot;
 
-use crate::{MediumFault, Pair};
+use crate::{BadBlock, MediumFault, Pair};
 
 /// Faults of the *medium*, which is both the card and the FRAM. Each applies to further requests.
 impl Pair {
@@ -32,6 +34,24 @@ impl Pair {
         self.set_medium_fault("USED CARD FITTED", None);
         self.world.borrow_mut().fit_blank_medium();
         self.load_card(image);
+    }
+
+    /// Damages one of the card's blocks of 4,096 bytes. A replaced card has no bad blocks.
+    ///
+    /// # Panics
+    /// If the card has no such block.
+    #[track_caller]
+    pub fn damage_block(&mut self, BlockNo(block): BlockNo, damage: BadBlock) {
+        let world = &mut *self.world.borrow_mut();
+        let blocks = world.card.bytes.len().div_ceil(BLOCK_BYTES);
+        assert!(
+            block < blocks as u64,
+            "there is no block {block}, expected a number below {blocks}"
+        );
+
+        let text = format!("BLOCK {block}: {damage:?}");
+        world.timeline.push(world.now, None, text);
+        world.card.bad_blocks.insert(block as usize, damage);
     }
 
     /// Fails this board's requests, also after a reset. Its peer still reaches the medium.

@@ -13,7 +13,7 @@ use ostrakon_kit::{Duration, Instant, checksum};
 
 use crate::boot::{Boot, wakeups};
 use crate::world::{Power, SLOTS, Seconds, World, index};
-use crate::{Hardware, Latency, Setup, Traffic, WireFault};
+use crate::{FenceFault, Hardware, Latency, Setup, Traffic, WireFault};
 
 thread_local! {
     /// The pairs of this thread print no report, because a failed run will be repeated.
@@ -250,6 +250,13 @@ impl Pair {
         self.inject(slot, "POWER ON", World::power_on);
     }
 
+    /// Interrupts the power of the whole chassis for a moment. The boards that are on restart, and the card loses
+    /// its [write cache](Setup::has_write_cache).
+    pub fn power_cycle(&mut self) {
+        self.world.borrow_mut().power_cycle(SLOTS);
+        self.drop_ended_boots();
+    }
+
     /// Restarts a board that has power, as its watchdog would. Its write in flight is torn.
     pub fn reset(&mut self, slot: Slot) {
         self.inject(slot, "RESET", World::reset);
@@ -338,6 +345,20 @@ impl Pair {
         self.inject(slot, "RESET WIRE CONNECTED", |world, slot| {
             world.board(slot).is_reset_wire_cut = false;
             world.board(slot).is_reset_wire_loose = false;
+        });
+    }
+
+    /// Makes this board's fence fail or act late, also after a reset.
+    pub fn fail_fence(&mut self, slot: Slot, fault: FenceFault) {
+        self.inject(slot, &format!("FENCE: {fault:?}"), |world, slot| {
+            world.board(slot).fence_fault = Some(fault);
+        });
+    }
+
+    /// Ends [`fail_fence`](Self::fail_fence).
+    pub fn restore_fence(&mut self, slot: Slot) {
+        self.inject(slot, "FENCE RESTORED", |world, slot| {
+            world.board(slot).fence_fault = None;
         });
     }
 

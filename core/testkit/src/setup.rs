@@ -37,6 +37,13 @@ pub struct Setup {
     pub card_write: Latency,
     /// Whether the card serves one request at a time, which is the default. Otherwise no request waits for another.
     pub has_shared_bus: bool,
+    /// Whether a write to the card is durable only after a flush. The card loses its cache when both boards lose
+    /// their power together. The default is `false`.
+    pub has_write_cache: bool,
+    /// Half of the card writes that a reset or a power cut interrupts land whole, up to this much later. Keep it
+    /// below your `write_time_max`, and do not let your fence report `Drained`. With the default of zero, all are
+    /// torn at once.
+    pub late_write_max: Duration,
     /// The size of the FRAM. The default is 32 KiB.
     pub fram_bytes: usize,
     /// For reads and writes. The default is that of SPI at 20 MHz.
@@ -58,6 +65,8 @@ impl Default for Setup {
             card_read: Latency::new(Duration(500), Duration(200)),
             card_write: Latency::new(Duration(2_000), Duration(400)),
             has_shared_bus: true,
+            has_write_cache: false,
+            late_write_max: Duration::ZERO,
             fram_bytes: 32 << 10,
             fram_transfer: Latency::new(Duration(10), Duration(1_640)),
             bits_per_second: 115_200,

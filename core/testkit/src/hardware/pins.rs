@@ -7,7 +7,7 @@ use ostrakon_kit::embedded_hal::digital::{ErrorType, InputPin, OutputPin, Statef
 use ostrakon_kit::pins::ResetPeer;
 
 use crate::boot::{self, with_world};
-use crate::world::peer;
+use crate::world::{FenceFault, peer};
 
 /// The default of the kit's `ResetLine`.
 const PULSE: Duration = Duration::from_millis(25);
@@ -29,6 +29,12 @@ impl ResetPeer for Reset {
     }
 
     fn hold_peer_in_reset(&mut self) -> bool {
+        match with_world(|world, slot| world.board(slot).fence_fault) {
+            Some(FenceFault::Fails) => return false,
+            Some(FenceFault::Late(delay)) => boot::wait_until(with_world(|world, _| world.now + delay)),
+            None => {}
+        }
+
         drive_reset(true);
         boot::wait_until(with_world(|world, _| world.now + PULSE));
         true

@@ -1,16 +1,14 @@
 //! The drivers of the card and the FRAM.
 
-use std::ops::Range;
-
 use ostrakon_kit::asynch::AsyncDriver;
 use ostrakon_kit::bounds::SECTOR_BYTES;
 use ostrakon_kit::shared_memory::{AsyncSharedMemory, SharedMemory};
 use ostrakon_kit::{DiskError, Driver, Duration};
 
 use crate::boot::{self, with_world};
-use crate::world::{Device, Request};
+use crate::world::{Device, Request, World};
 
-/// A `Driver` and an `AsyncDriver` for the shared card. It has 512-byte sectors, and no write cache.
+/// A `Driver` and an `AsyncDriver` for the shared card. It has 512-byte sectors.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Card;
@@ -25,8 +23,13 @@ impl Device {
         with_world(|world, slot| world.begin_read(slot, self, offset, length, limit))
     }
 
-    fn finish_read(self, range: Range<usize>, bytes: &mut [u8]) {
-        with_world(|world, _| bytes.copy_from_slice(&world.storage(self).bytes[range]));
+    fn finish_read(self, request: Request, bytes: &mut [u8]) -> Result<(), DiskError> {
+        let range = request.outcome?;
+        with_world(|world, slot| bytes.copy_from_slice(world.storage(self).read(slot, range)));
+        if let Some(bit) = request.flipped_bit {
+            bytes[bit / 8] ^= 1 << (bit % 8);
+        }
+        Ok(())
     }
 
     fn begin_write(self, offset: u64, bytes: &[u8], limit: Duration) -> Request {
@@ -38,7 +41,7 @@ impl Device {
     fn read(self, offset: u64, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
         let request = self.begin_read(offset, bytes.len(), limit);
         boot::wait_until(request.ends_at);
-        request.outcome.map(|range| self.finish_read(range, bytes))
+        self.finish_read(request, bytes)
     }
 
     fn write(self, offset: u64, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {
@@ -50,7 +53,7 @@ impl Device {
     async fn read_async(self, offset: u64, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
         let request = self.begin_read(offset, bytes.len(), limit);
         boot::wait_until_async(request.ends_at).await;
-        request.outcome.map(|range| self.finish_read(range, bytes))
+        self.finish_read(request, bytes)
     }
 
     async fn write_async(self, offset: u64, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {
@@ -82,7 +85,7 @@ impl Driver for Card {
     }
 
     fn flush(&mut self, _: Duration) -> Result<(), DiskError> {
-        Ok(())
+        with_world(World::flush_card)
     }
 }
 
@@ -103,8 +106,8 @@ impl AsyncDriver for Card {
         Device::Card.write_async(offset_of(sector), bytes, limit).await
     }
 
-    async fn flush(&mut self, _: Duration) -> Result<(), DiskError> {
-        Ok(())
+    async fn flush(&mut self, limit: Duration) -> Result<(), DiskError> {
+        Driver::flush(self, limit)
     }
 }
 

@@ -5,7 +5,7 @@ use std::task::Waker;
 use ostrakon_kit::Instant;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-use super::{MediumFault, Wire, WireFault};
+use super::{FenceFault, MediumFault, Wire, WireFault};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Power {
@@ -54,6 +54,7 @@ pub(crate) struct BoardState {
     /// The wire from this board to its peer's reset input is cut.
     pub(crate) is_reset_wire_cut: bool,
     pub(crate) is_reset_wire_loose: bool,
+    pub(crate) fence_fault: Option<FenceFault>,
     /// This board's supervisor holds its reset input low until this time.
     pub(crate) reset_low_until: Instant,
     /// Of the heartbeat wire that this board drives.
@@ -71,6 +72,7 @@ impl BoardState {
             disk_fault: None,
             is_reset_wire_cut: false,
             is_reset_wire_loose: false,
+            fence_fault: None,
             reset_low_until: Instant(0),
             heartbeat_fault: None,
             random,

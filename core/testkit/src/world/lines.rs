@@ -1,7 +1,7 @@
 //! The levels of the reset and heartbeat wires, and their faults.
 
-use ostrakon_kit::Instant;
 use ostrakon_kit::volume::Slot;
+use ostrakon_kit::{Duration, Instant};
 
 use super::{Power, World, peer};
 
@@ -15,6 +15,16 @@ pub enum WireFault {
     StuckHigh,
     /// The wire is cut for about half of the time, in bursts of 0.1 ms to 0.4 s.
     Loose,
+}
+
+/// A fault of a board's `ResetPeer`. It does not affect a firmware that drives the reset pin itself.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum FenceFault {
+    /// The call reports a failure, and the peer runs on.
+    Fails,
+    /// The call blocks for this long, and only then resets the peer.
+    Late(Duration),
 }
 
 /// Whether a loose wire has no contact. This depends only on the time, so reading a pin changes nothing.

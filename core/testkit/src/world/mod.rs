@@ -1,6 +1,7 @@
 //! The state of the simulated hardware. It runs no firmware: `boot` does, and `pair` decides when.
 
 mod board;
+mod cache;
 mod lines;
 mod storage;
 mod timeline;
@@ -16,9 +17,9 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 
 use crate::Setup;
 pub(crate) use board::{BoardState, Power};
-pub use lines::WireFault;
+pub use lines::{FenceFault, WireFault};
+pub use storage::{BadBlock, MediumFault, Traffic};
 pub(crate) use storage::{Device, Request, Storage};
-pub use storage::{MediumFault, Traffic};
 pub(crate) use timeline::{Seconds, Timeline};
 pub use wire::Wire;
 
@@ -77,8 +78,8 @@ impl World {
             setup,
             now: Instant(0),
             boards: SLOTS.map(|_| BoardState::new(Xoshiro256PlusPlus::from_rng(&mut random))),
-            card: Storage::new(setup.card_bytes),
-            fram: Storage::new(setup.fram_bytes),
+            card: Storage::new(setup.card_bytes, setup.has_write_cache),
+            fram: Storage::new(setup.fram_bytes, false),
             medium_fault: None,
             medium_absent_until: Instant(0),
             is_cable_pulled: false,
@@ -172,7 +173,7 @@ impl World {
     /// Ends the firmware's run: its writes are torn, and its outputs are released.
     fn stop(&mut self, slot: Slot) {
         for device in [Device::Card, Device::Fram] {
-            self.tear_writes(slot, device);
+            self.interrupt_writes(slot, device);
         }
 
         let now = self.now;

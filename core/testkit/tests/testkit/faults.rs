@@ -8,7 +8,7 @@ use ostrakon_kit::kv::Slot;
 use ostrakon_kit::pins::ResetPeer;
 use ostrakon_kit::{Clock, Driver, Duration};
 use ostrakon_testkit::hardware::sleep;
-use ostrakon_testkit::{Hardware, Pair, peer};
+use ostrakon_testkit::{FenceFault, Hardware, Pair, peer};
 
 use crate::mistakes::{idle, node};
 use crate::{assert_contains, failure_of};
@@ -214,4 +214,19 @@ fn interrupt_ends_a_sleep_but_not_a_delay() {
 fn panic_of_the_firmware_fails_the_test() {
     let message = failure_of(|| Pair::new(1, |_| -> () { panic!("a bug") }).run(SECOND));
     assert_eq!(message, "a bug");
+}
+
+#[test]
+fn standby_waits_for_a_fence_that_fails_or_is_late() {
+    for fault in [FenceFault::Fails, FenceFault::Late(SECOND.times(25))] {
+        let (mut pair, active) = store_pair(1);
+        pair.fail_fence(peer(active), fault);
+        pair.hang(active);
+        assert!(!pair.run_for(SECOND.times(20), |pair| pair.output_drops(active) > 0));
+
+        let is_reset = pair.run_for(SECOND.times(20), |pair| pair.output_drops(active) > 0);
+        assert_eq!(is_reset, fault != FenceFault::Fails);
+        pair.restore_fence(peer(active));
+        pair.run_until_working();
+    }
 }

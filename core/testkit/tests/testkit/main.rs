@@ -1,5 +1,6 @@
 //! Tests the test kit as a firmware team uses it.
 
+mod card_faults;
 mod faults;
 mod guide;
 mod leaks;
