@@ -44,4 +44,4 @@ pub use world::{BadBlock, FenceFault, MediumFault, Traffic, WireFault, peer};
 
 // For ostrakon's own simulators. It may change in any release.
 #[doc(hidden)]
-pub use world::Wire;
+pub use world::{Advice, Wire};

@@ -12,13 +12,16 @@ use ostrakon_kit::volume::Slot;
 use ostrakon_kit::{Duration, Instant, checksum};
 
 use crate::boot::{Boot, wakeups};
-use crate::world::{Power, SLOTS, Seconds, World, index};
+use crate::world::{Advice, Cut, Power, SLOTS, Seconds, World, index};
 use crate::{FenceFault, Hardware, Latency, Setup, Traffic, WireFault};
 
 thread_local! {
     /// The pairs of this thread print no report, because a failed run will be repeated.
     pub(crate) static IS_QUIET: Cell<bool> = const { Cell::new(false) };
 }
+
+/// Selects one run of `for_each_power_cut`.
+pub(crate) const CUT_VARIABLE: &str = "OSTRAKON_CUT";
 
 /// Returns the firmware's result as text.
 type Firmware = Rc<dyn Fn(Hardware) -> String>;
@@ -42,8 +45,10 @@ pub struct Pair {
     firmware: [Firmware; 2],
     boots: [Option<Boot>; 2],
     invariants: Vec<Invariant>,
-    /// The power cut of this run, and how to replay it.
-    pub(crate) cut_advice: Option<String>,
+    /// The power cut of this run.
+    pub(crate) cut: Option<Cut>,
+    /// The command line that repeats this run, if it is no Rust test.
+    replay_command: Option<String>,
     has_reported: bool,
 }
 
@@ -75,7 +80,8 @@ impl Pair {
             firmware: [firmware.clone(), firmware],
             boots: [None, None],
             invariants: Vec::new(),
-            cut_advice: None,
+            cut: None,
+            replay_command: None,
             has_reported: false,
         }
     }
@@ -87,6 +93,13 @@ impl Pair {
             name: name.to_owned(),
             holds: Box::new(holds),
         });
+    }
+
+    /// Words the report of a failure for firmware in another language, which `replay_command` tests.
+    #[doc(hidden)]
+    pub fn set_wording(&mut self, advice: Advice, replay_command: String) {
+        self.world.borrow_mut().advice = advice;
+        self.replay_command = Some(replay_command);
     }
 }
 
@@ -214,8 +227,9 @@ impl Pair {
         }
     }
 
+    /// Fails the test with this message, the timeline and the seed.
     #[track_caller]
-    fn fail(&mut self, message: &str) -> ! {
+    pub fn fail(&mut self, message: &str) -> ! {
         self.has_reported = true;
         if IS_QUIET.get() {
             // Unlike `panic!`, this unwinds without printing a message.
@@ -226,9 +240,17 @@ impl Pair {
 
     fn report(&self) -> String {
         let seed = self.seed;
-        let replay = match &self.cut_advice {
-            Some(advice) => format!("Seed {seed}, {advice}"),
-            None => format!("Seed {seed}. The same seed replays this run."),
+        let replay = match (&self.replay_command, self.cut) {
+            (None, None) => format!("Seed {seed}. The same seed replays this run."),
+            (None, Some(cut)) => format!(
+                "Seed {seed}, with {}. Replay this run alone with {CUT_VARIABLE}={cut}",
+                cut.describe()
+            ),
+            (Some(command), None) => format!("Replay this run with:\n{command}"),
+            (Some(command), Some(cut)) => format!(
+                "This run has {}. Replay it with:\n{CUT_VARIABLE}={cut} {command}",
+                cut.describe()
+            ),
         };
         format!(
             "{}{:>10}  the test fails\n\n{replay}",

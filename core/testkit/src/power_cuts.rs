@@ -7,10 +7,9 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use crate::pair::{IS_QUIET, Pair};
+use crate::pair::{CUT_VARIABLE, IS_QUIET, Pair};
 use crate::world::{Cut, CutWindow};
 
-const REPLAY_VARIABLE: &str = "OSTRAKON_CUT";
 const BOTH_SUFFIX: &str = "-both";
 
 const DETERMINISM_ADVICE: &str = "The scenario must create its pair and all other state afresh, with a fixed seed, and \
@@ -64,14 +63,14 @@ pub fn for_each_power_cut(scenario: impl Fn(PowerCut) + Sync) -> usize {
         "nothing was written inside `Pair::with_power_cut`, so there is no cut to test. Let the pair run there"
     );
 
-    if let Some(value) = std::env::var_os(REPLAY_VARIABLE) {
+    if let Some(value) = std::env::var_os(CUT_VARIABLE) {
         let cut = value
             .to_str()
             .and_then(Cut::parse)
             .filter(|cut| cut.write <= peers.len());
         assert!(
             cut.is_some(),
-            "{REPLAY_VARIABLE} is {value:?}, expected a write from 1 to {}, such as 1 or 1{BOTH_SUFFIX}",
+            "{CUT_VARIABLE} is {value:?}, expected a write from 1 to {}, such as 1 or 1{BOTH_SUFFIX}",
             peers.len()
         );
         run(&scenario, cut);
@@ -95,7 +94,7 @@ pub fn for_each_power_cut(scenario: impl Fn(PowerCut) + Sync) -> usize {
     // Repeating the failure here gives one report, which is the same on every machine.
     if let Some(cut) = find_first_failure(&scenario, &cuts) {
         run(&scenario, Some(cut));
-        panic!("the run with {REPLAY_VARIABLE}={cut} failed once, and then passed. {DETERMINISM_ADVICE}");
+        panic!("the run with {CUT_VARIABLE}={cut} failed once, and then passed. {DETERMINISM_ADVICE}");
     }
     peers.len()
 }
@@ -158,13 +157,7 @@ impl Pair {
             cut,
             had_peer: Vec::new(),
         });
-        self.cut_advice = cut.map(|cut| {
-            let boards = if cut.cuts_both { "both boards" } else { "the writer" };
-            format!(
-                "with a power cut of {boards} at write {}. Replay this run alone with {REPLAY_VARIABLE}={cut}",
-                cut.write
-            )
-        });
+        self.cut = cut;
 
         let result = steps(self);
         window.set(self.world.borrow_mut().cut_window.take());

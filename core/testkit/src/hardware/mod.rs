@@ -17,7 +17,7 @@ use ostrakon_kit::{BlockingDisk, Board, Duration, Kit};
 
 use crate::boot::{self, with_world};
 use crate::world::{Power, peer};
-pub use pins::{Heartbeat, Output, PeerHeartbeat, Reset};
+pub use pins::{BusLine, Heartbeat, Output, PeerBusLine, PeerHeartbeat, Reset};
 pub use random::Random;
 pub use storage::{Card, Fram};
 pub use time::{Clock, Delay};
@@ -53,6 +53,14 @@ pub struct Hardware {
     pub heartbeat: Heartbeat,
     /// Its second pin.
     pub peer_heartbeat: PeerHeartbeat,
+    /// The request line of an `Arbiter`. The card and the FRAM also work without one.
+    pub request: BusLine,
+    /// Its turn line.
+    pub turn: BusLine,
+    /// The other board's request line.
+    pub peer_request: PeerBusLine,
+    /// The other board's turn line.
+    pub peer_turn: PeerBusLine,
     /// Set this while the board does the leader's work.
     pub output: Output,
 }
@@ -70,6 +78,10 @@ impl Hardware {
             reset: Reset,
             heartbeat: Heartbeat,
             peer_heartbeat: PeerHeartbeat,
+            request: BusLine(0),
+            turn: BusLine(1),
+            peer_request: PeerBusLine(0),
+            peer_turn: PeerBusLine(1),
             output: Output,
         }
     }
@@ -113,6 +125,12 @@ impl Hardware {
     pub fn log(self, text: impl Display) {
         let text = text.to_string();
         with_world(|world, slot| world.note(slot, text));
+    }
+
+    /// Fails the test with this message when the board next waits. Unlike a panic, this does not unwind.
+    #[doc(hidden)]
+    pub fn fail(self, message: String) {
+        with_world(|world, _| world.fail(message));
     }
 
     /// Reads the other board's power-good pin, for `Board::peer_signal`. It is low while that board is off or

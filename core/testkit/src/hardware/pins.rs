@@ -1,4 +1,4 @@
-//! The reset line, the heartbeat wire, and the output that shows the leader's work.
+//! The reset line, the heartbeat wire, the lines of the bus arbiter, and the output that shows the leader's work.
 
 use std::convert::Infallible;
 
@@ -118,6 +118,47 @@ impl InputPin for PeerHeartbeat {
     fn is_high(&mut self) -> Result<bool, Infallible> {
         boot::count_poll();
         Ok(with_world(|world, slot| world.is_heartbeat_high(peer(slot))))
+    }
+
+    fn is_low(&mut self) -> Result<bool, Infallible> {
+        self.is_high().map(|is_high| !is_high)
+    }
+}
+
+/// An output of the bus arbiter: the request line or the turn line. A reset or a power cut makes it low.
+#[derive(Clone, Copy, Debug)]
+pub struct BusLine(pub(super) usize);
+
+impl ErrorType for BusLine {
+    type Error = Infallible;
+}
+
+impl OutputPin for BusLine {
+    fn set_low(&mut self) -> Result<(), Infallible> {
+        with_world(|world, slot| world.board(slot).session.bus_lines[self.0] = false);
+        Ok(())
+    }
+
+    fn set_high(&mut self) -> Result<(), Infallible> {
+        with_world(|world, slot| world.board(slot).session.bus_lines[self.0] = true);
+        Ok(())
+    }
+}
+
+/// The input from a [`BusLine`] of the other board.
+#[derive(Clone, Copy, Debug)]
+pub struct PeerBusLine(pub(super) usize);
+
+impl ErrorType for PeerBusLine {
+    type Error = Infallible;
+}
+
+impl InputPin for PeerBusLine {
+    fn is_high(&mut self) -> Result<bool, Infallible> {
+        boot::count_poll();
+        Ok(with_world(|world, slot| {
+            world.board(peer(slot)).session.bus_lines[self.0]
+        }))
     }
 
     fn is_low(&mut self) -> Result<bool, Infallible> {

@@ -40,6 +40,8 @@ pub(crate) struct Session {
     pub(crate) stalled_until: Instant,
     pub(crate) holds_peer: bool,
     pub(crate) is_heartbeat_high: bool,
+    /// The levels of the bus arbiter's two outputs.
+    pub(crate) bus_lines: [bool; 2],
     pub(crate) is_working: bool,
     /// Whether the kit allows the leader's work. `None` until the kit has reported anything.
     pub(crate) may_work: Option<bool>,

@@ -22,6 +22,7 @@ pub use storage::{BadBlock, MediumFault, Traffic};
 pub(crate) use storage::{Device, Request, Storage};
 pub(crate) use timeline::{Seconds, Timeline};
 pub use wire::Wire;
+pub use work::Advice;
 
 pub(crate) const SLOTS: [Slot; 2] = [Slot::First, Slot::Second];
 
@@ -40,6 +41,17 @@ pub(crate) struct Cut {
     /// Counts from 1.
     pub(crate) write: usize,
     pub(crate) cuts_both: bool,
+}
+
+impl Cut {
+    pub(crate) fn describe(self) -> String {
+        let boards = if self.cuts_both {
+            "both boards"
+        } else {
+            "the writer"
+        };
+        format!("a power cut of {boards} at write {}", self.write)
+    }
 }
 
 /// The part of a scenario whose writes are cut.
@@ -66,6 +78,7 @@ pub(crate) struct World {
     pub(crate) cut_window: Option<CutWindow>,
     /// The first broken rule, which ends the run.
     pub(crate) violation: Option<String>,
+    pub(crate) advice: Advice,
     /// For boot times and torn writes. Each board has its own generator, so its draws do not shift these.
     random: Xoshiro256PlusPlus,
 }
@@ -87,6 +100,7 @@ impl World {
             timeline: Timeline::default(),
             cut_window: None,
             violation: None,
+            advice: Advice::RUST,
             random,
         }
     }

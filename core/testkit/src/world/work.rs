@@ -5,14 +5,27 @@ use ostrakon_kit::{Event, Trace};
 
 use super::{World, peer};
 
-const FENCE_ADVICE: &str =
-    "`Board::fence` must reset the peer, and may report `Done` or `Drained` only after that.";
+/// What to do about each broken rule, in the terms of the firmware's language.
+#[derive(Clone, Copy, Debug)]
+pub struct Advice {
+    /// After a split brain.
+    pub fence: &'static str,
+    /// After work without leadership.
+    pub follow: &'static str,
+    /// After work in a boot whose kit has reported nothing.
+    pub no_kit: &'static str,
+}
 
-const FOLLOW_ADVICE: &str = "`Board::follow` may return `Remains::Nothing` only once the work has stopped, and the \
-    work may start again only on `Leadership::Lead`. With `PinBoard`, stop the work before `on_leadership(false)` returns.";
-
-const NO_KIT_ADVICE: &str = "Start the work only on `Leadership::Lead`. Run the node on a `Kit`, and take \
-    `ostrakon-kit` from the same path or git URL as `ostrakon-testkit`.";
+impl Advice {
+    pub(super) const RUST: Self = Self {
+        fence: "`Board::fence` must reset the peer, and may report `Done` or `Drained` only after that.",
+        follow: "`Board::follow` may return `Remains::Nothing` only once the work has stopped, and the work may \
+            start again only on `Leadership::Lead`. With `PinBoard`, stop the work before `on_leadership(false)` \
+            returns.",
+        no_kit: "Start the work only on `Leadership::Lead`. Run the node on a `Kit`, and take `ostrakon-kit` from \
+            the same path or git URL as `ostrakon-testkit`.",
+    };
+}
 
 impl World {
     pub(crate) fn set_output(&mut self, slot: Slot, is_working: bool) {
@@ -29,17 +42,22 @@ impl World {
     }
 
     fn check_start_of_work(&mut self, slot: Slot) {
+        let Advice {
+            fence,
+            follow,
+            no_kit,
+        } = self.advice;
         let other = peer(slot);
         let is_other_working = self.board(other).session.is_working;
         let message = match self.board(slot).session.may_work {
             None => format!(
                 "board {slot:?} starts work, but no kit has reported anything in this boot, so the test kit cannot \
-                 check that the work stops in time.\n{NO_KIT_ADVICE}"
+                 check that the work stops in time.\n{no_kit}"
             ),
-            Some(false) => format!("board {slot:?} starts work although it does not lead.\n{FOLLOW_ADVICE}"),
+            Some(false) => format!("board {slot:?} starts work although it does not lead.\n{follow}"),
             Some(true) if is_other_working => format!(
                 "split brain: both boards work at once. {slot:?} has taken over, but its fence did not reset \
-                 {other:?}.\n{FENCE_ADVICE}"
+                 {other:?}.\n{fence}"
             ),
             Some(true) => return,
         };
@@ -59,7 +77,8 @@ impl World {
                 if session.is_working {
                     self.fail(format!(
                         "board {slot:?} still works after `follow` has reported that its work has stopped, so its \
-                         peer may take over without a fence.\n{FOLLOW_ADVICE}"
+                         peer may take over without a fence.\n{}",
+                        self.advice.follow
                     ));
                 }
             }
@@ -69,7 +88,7 @@ impl World {
         }
     }
 
-    fn fail(&mut self, message: String) {
+    pub(crate) fn fail(&mut self, message: String) {
         self.violation.get_or_insert(message);
     }
 }
