@@ -32,7 +32,8 @@ pub(super) enum Class {
 }
 
 /// The suites that are not [`Class::Computing`], by name prefix.
-const CLASSES: [(&str, Class); 20] = [
+const CLASSES: [(&str, Class); 21] = [
+    ("core/c/sim:", Class::Simulating),
     ("tests/boards:", Class::Simulating),
     ("tests/mirror:", Class::Simulating),
     ("tests/model:", Class::Simulating),

@@ -39,6 +39,8 @@ int console_get(void);
 void power_switch_off(uint8_t slot);
 /* An ostrakon_fence_outcome: PENDING until the operator confirms, or FAILED after 30 s. */
 uint32_t power_switch_outcome(void);
+/* Both of these, as one blocking call. Returns 1 if the operator has confirmed. */
+int power_switch_wait(uint8_t slot);
 /* Whether q was typed since the last call. */
 int stop_button(void);
 

@@ -117,6 +117,13 @@ uint32_t power_switch_outcome(void) {
     return has_answer ? OSTRAKON_FENCE_OUTCOME_DONE : OSTRAKON_FENCE_OUTCOME_FAILED;
 }
 
+int power_switch_wait(uint8_t slot) {
+    uint32_t outcome;
+    power_switch_off(slot);
+    while ((outcome = power_switch_outcome()) == OSTRAKON_FENCE_OUTCOME_PENDING) board_sleep(UINT64_MAX);
+    return outcome == OSTRAKON_FENCE_OUTCOME_DONE;
+}
+
 int stop_button(void) {
     read_console();
     const int was_pressed = wants_stop;
@@ -124,7 +131,8 @@ int stop_button(void) {
     return was_pressed;
 }
 
-void ostrakon_platform_panic(const uint8_t *file, size_t length, uint32_t line) {
+/* A program may have its own. */
+__attribute__((weak)) void ostrakon_platform_panic(const uint8_t *file, size_t length, uint32_t line) {
     log_number("ostrakon panic at line ", line);
     board_halt(1);
 }

@@ -11,12 +11,7 @@ static int is_peer_in_reset, must_hang;
 static uint32_t elapsed_us(uint32_t since) { return ((uint32_t)timer_read(0) - since) / (TIMER_HZ / 1000000); }
 
 /* The operator stands in for the reset wire. */
-static int ask_for_reset(void) {
-    uint32_t outcome;
-    power_switch_off(board_slot() == 'A' ? 'B' : 'A');
-    while ((outcome = power_switch_outcome()) == OSTRAKON_FENCE_OUTCOME_PENDING) board_sleep(UINT64_MAX);
-    return outcome == OSTRAKON_FENCE_OUTCOME_DONE;
-}
+static int ask_for_reset(void) { return power_switch_wait(board_slot() == 'A' ? 'B' : 'A'); }
 
 static void check_line(uint32_t outcome) {
     if (outcome == OSTRAKON_DISK_OUTCOME_DONE) return;

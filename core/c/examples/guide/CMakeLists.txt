@@ -1,0 +1,5 @@
+cmake_minimum_required(VERSION 3.19)
+project(guide C)
+find_package(ostrakon REQUIRED)
+enable_testing()
+ostrakon_add_pair_test(elector SOURCES elector.c hal_sim.c)
