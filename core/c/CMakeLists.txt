@@ -1,5 +1,5 @@
 # Builds the static library with cargo, and installs it with its header, a CMake package and a
-# pkg-config file. docs/firmware/c.md#building shows the commands.
+# pkg-config file. docs/firmware/c.md#build-from-source shows the commands.
 
 cmake_minimum_required(VERSION 3.19)
 
@@ -16,6 +16,8 @@ option(OSTRAKON_KIT "Include the kit: clock, blocking disk and serial link" OFF)
 option(OSTRAKON_STORE "Include the client of the store, and with the kit the whole store" OFF)
 option(OSTRAKON_DURABLE "Include the adapter for your own server. Implies OSTRAKON_STORE" OFF)
 option(OSTRAKON_PLATFORM_CHECKSUM "Take the checksum from your ostrakon_platform_crc32c" OFF)
+option(OSTRAKON_INSTALL_AS_STORE "Install as ostrakon::store, the second library of an archive" OFF)
+mark_as_advanced(OSTRAKON_INSTALL_AS_STORE)
 
 find_program(OSTRAKON_CARGO cargo HINTS "$ENV{CARGO_HOME}/bin" "$ENV{HOME}/.cargo/bin")
 if(NOT OSTRAKON_CARGO)
@@ -93,14 +95,28 @@ set_target_properties(ostrakon::ostrakon PROPERTIES
     INTERFACE_INCLUDE_DIRECTORIES "${PROJECT_SOURCE_DIR}/include"
     INTERFACE_COMPILE_DEFINITIONS "${definitions}")
 add_dependencies(ostrakon::ostrakon ostrakon_cargo)
+if(OSTRAKON_KIT AND OSTRAKON_STORE)
+    add_library(ostrakon::store ALIAS ostrakon::ostrakon)
+endif()
+
+if(OSTRAKON_INSTALL_AS_STORE)
+    set(installed_target store)
+    set(installed_library ostrakon_c_store)
+    set(installed_package ostrakon-store)
+else()
+    set(installed_target ostrakon)
+    set(installed_library ostrakon_c)
+    set(installed_package ostrakon)
+endif()
 
 # The layout is fixed, and both files find the prefix from their own place. So the tree can be moved.
 include(CMakePackageConfigHelpers)
 configure_file(cmake/ostrakon-config.cmake.in ostrakon-config.cmake @ONLY)
-configure_file(cmake/ostrakon.pc.in ostrakon.pc @ONLY)
+configure_file(cmake/ostrakon-part.cmake.in ostrakon-part-${installed_target}.cmake @ONLY)
+configure_file(cmake/ostrakon.pc.in ${installed_package}.pc @ONLY)
 write_basic_package_version_file(ostrakon-config-version.cmake COMPATIBILITY SameMajorVersion)
-install(FILES "${library}" DESTINATION lib)
+install(FILES "${library}" DESTINATION lib RENAME lib${installed_library}.a)
 install(FILES include/ostrakon.h DESTINATION include)
-install(FILES "${PROJECT_BINARY_DIR}/ostrakon.pc" DESTINATION lib/pkgconfig)
+install(FILES "${PROJECT_BINARY_DIR}/${installed_package}.pc" DESTINATION lib/pkgconfig)
 install(FILES "${PROJECT_BINARY_DIR}/ostrakon-config.cmake" "${PROJECT_BINARY_DIR}/ostrakon-config-version.cmake"
-    DESTINATION lib/cmake/ostrakon)
+    "${PROJECT_BINARY_DIR}/ostrakon-part-${installed_target}.cmake" DESTINATION lib/cmake/ostrakon)

@@ -9,7 +9,7 @@ fn main() {
     if var_os("CARGO_FEATURE_PANIC_HANDLER").is_some() && var_os("OSTRAKON_ARCHIVE").is_none() {
         println!(
             "cargo::warning=this static library exports Rust's memcpy, sqrt and more, which replace those \
-             of your program. Build it with CMake, or with tools/archive.rs: see docs/firmware/c.md#building"
+             of your program. Build it with CMake, or with tools/archive.rs: see docs/firmware/c.md#build-from-source"
         );
     }
 }

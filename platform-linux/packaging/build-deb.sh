@@ -35,25 +35,8 @@ find docs -type f \( -name '*.md' -o -name '*.svg' \) | while read -r page; do
     install -D -m 644 "$page" "$root/usr/share/doc/ostrakon/$page"
 done
 find "$root/usr/share/doc/ostrakon" -name '*.md' -exec sed -i 's#\(]([./]*\)platform-linux/\(examples\|packaging\)#\1examples#g' {} +
-# The dependencies of the program, with the notices that their licences demand.
-crates=$out/crates
 notices=$root/usr/share/doc/ostrakon/THIRD-PARTY
-"${CARGO:-cargo}" tree --package ostrakon-linux --edges normal,no-proc-macro --prefix none --format '{p}|{l}|{r}' \
-    | sed 's/ (\*)$//; /^ostrakon-/d; s/ v/-/' | sort -u >"$crates"
-while IFS='|' read -r crate licence source; do
-    printf '== %s\n%s\n%s\n\n' "$crate" "$licence" "$source"
-    found=$(ls -d "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$crate" | head -n 1)
-    [ -n "$found" ] || { echo "the source of $crate was not found: run cargo fetch" >&2; exit 1; }
-    find "$found" -maxdepth 1 -type f \( -iname 'licen[cs]e*' -o -iname 'copy*' -o -iname 'notice*' \) | sort | xargs -r cat
-    echo
-done <"$crates" >"$notices"
-rm "$crates"
-library=$(rustc --print sysroot)/share/doc/rust/COPYRIGHT-library.html
-if [ -f "$library" ]; then
-    sed 's/<[^>]*>//g' "$library" | grep -v '^ *$' >>"$notices"
-else
-    echo "== Rust's standard library: MIT OR Apache-2.0, https://github.com/rust-lang/rust" >>"$notices"
-fi
+sh xtask/third-party.sh --package ostrakon-linux >"$notices"
 gzip -9n "$notices" "$root"/usr/share/man/man1/*.1
 # The newest version of a symbol that the program needs.
 glibc=$(objdump --dynamic-syms "$root"/usr/bin/* | sed -n 's/.*GLIBC_\([0-9.]*\).*/\1/p' | sort --version-sort | tail -n 1)

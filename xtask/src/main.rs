@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod book;
+mod c_archives;
 mod ci;
 mod cross;
 mod pico;
@@ -53,6 +54,7 @@ Try on other platforms:
 Ship:
   book      the manual as HTML, with a sidebar and search. Needs mdBook
   package   a Debian package
+  c-archives  the C library for each installed target, ready to link without Rust
   release   the book, upgrades from the previous release, and each way to install
 
 Exit codes: 0 success, 1 failure, 2 usage error. A command that runs another program passes its exit code on.
@@ -70,6 +72,8 @@ fn run(words: &[&str]) -> Result<()> {
         ["help", ..] => print!("{HELP}\n{MORE_HELP}"),
         ["book", .., "--help" | "-h"] => print!("{}", book::HELP),
         ["book", arguments @ ..] => book::command(arguments)?,
+        ["c-archives", .., "--help" | "-h"] => print!("{}", c_archives::HELP),
+        ["c-archives", targets @ ..] => c_archives::command(targets)?,
         ["ci", .., "--help" | "-h"] => print!("{}", ci::help()),
         ["ci", arguments @ ..] => ci::run(arguments)?,
         ["cross", .., "--help" | "-h"] => print!("{}", cross::HELP),

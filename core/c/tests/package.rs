@@ -51,7 +51,11 @@ fn install(folder: &Path, options: &[&str]) -> PathBuf {
 fn write_project(folder: &Path) {
     let example = Path::new(SOURCE).join("examples/two_controllers.c");
     fs::copy(example, folder.join("two_controllers.c")).unwrap();
-    fs::write(folder.join("CMakeLists.txt"), from_guide("cmake", "find_package")).unwrap();
+    fs::write(
+        folder.join("CMakeLists.txt"),
+        from_guide("cmake", "two_controllers"),
+    )
+    .unwrap();
     fs::write(folder.join("Makefile"), from_guide("make", "pkg-config")).unwrap();
 }
 
@@ -116,7 +120,7 @@ fn example_is_built_with_add_subdirectory() {
     }
     let folder = tempfile::tempdir().unwrap();
     write_project(folder.path());
-    let lines = from_guide("cmake", "find_package");
+    let lines = from_guide("cmake", "two_controllers");
     let find = "find_package(ostrakon 0.5 REQUIRED)";
     let lines = lines.replace(find, &format!("add_subdirectory(\"{SOURCE}\" ostrakon)"));
     fs::write(folder.path().join("CMakeLists.txt"), lines).unwrap();

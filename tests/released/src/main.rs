@@ -1,5 +1,6 @@
 //! `cargo xtask release`: the long checks of a release.
 
+mod c_archives;
 mod guides;
 mod installs;
 mod locks;
@@ -44,6 +45,8 @@ enum Check {
     OwnService,
     /// The Debian package
     Debian,
+    /// cargo xtask c-archives, and the C guide on those archives without Rust
+    CArchives,
     /// cmake --install of the C library for s390x, and the example under QEMU
     Cross,
     /// cargo xtask guests: the Debian package on real systemd, NFS and iSCSI. Needs root
@@ -71,6 +74,7 @@ fn run(check: Check) -> Result<()> {
         Check::Crates => installs::check(installs::from_crates),
         Check::OwnService => own_service::check(),
         Check::Debian => installs::check(installs::from_debian),
+        Check::CArchives => c_archives::check(),
         Check::Cross => succeed(&mut cargo(
             "test -p ostrakon-c --test package cross_built -- --include-ignored",
         )),
