@@ -320,6 +320,11 @@ impl Pair {
         self.firmware[index(slot)] = erase_type(firmware);
     }
 
+    /// Changes [`Setup::boot_time`] for the boots that begin from now on.
+    pub fn set_boot_time(&mut self, time: Duration) {
+        self.world.borrow_mut().setup.boot_time = time;
+    }
+
     /// Changes the time that the card's further requests take.
     pub fn set_card_latency(&mut self, read: Latency, write: Latency) {
         let world = &mut *self.world.borrow_mut();

@@ -68,7 +68,7 @@ pub(crate) fn resignation(pair: &mut Pair) -> u64 {
 
 pub(crate) fn cut_power(pair: &mut Pair) {
     for board in 0..2 {
-        pair.chassis().reset(board, MS);
+        pair.reset(board, MS);
     }
 }
 
@@ -157,7 +157,7 @@ pub(crate) fn hanging_leader(pair: &mut Pair) {
     downtime_us(pair, |pair, leader| {
         let resets = pair.chassis().counts.resets;
         let time_us_max = takeover_us_max(&pair.chassis().setup) + 10 * SECOND;
-        pair.chassis().boot_us = MS;
+        pair.set_boot_time(MS);
         pair.chassis().hanging_board = Some(leader);
         assert!(
             pair.run_until(time_us_max, |chassis| chassis.boards[1 - leader].leads),
@@ -168,7 +168,7 @@ pub(crate) fn hanging_leader(pair: &mut Pair) {
             resets < 30,
             "a hanging board keeps its healthy peer from leading for {resets} resets"
         );
-        pair.chassis().boot_us = BOOT_US;
+        pair.set_boot_time(BOOT_US);
         pair.chassis().hanging_board = None;
     });
 }
@@ -265,11 +265,34 @@ mod tests {
         }
     }
 
+    /// Cuts the leader off until its standby is about to win. Returns whether the standby has then withdrawn.
+    fn provoke_withdrawal(pair: &mut Pair) -> bool {
+        let leader = settle(pair);
+        let before = pair.chassis().counts.withdrawals;
+
+        pair.chassis().outages[leader] = Some(Outage::Errors);
+        pair.run(500 * MS + pair.below(500 * MS));
+        pair.chassis().outages[leader] = None;
+        pair.run_until(SECOND, |chassis| chassis.counts.withdrawals > before)
+    }
+
+    #[test]
+    fn withdrawn_candidate_takes_over_promptly() {
+        let mut pair = Pair::new(Setup::new(Bus::I2c), 1);
+        for _ in 0..3 {
+            assert!((0..100).any(|_| provoke_withdrawal(&mut pair)));
+
+            let leader = pair.chassis().leader().unwrap();
+            pair.chassis().boards[leader].must_resign = true;
+            assert!(pair.run_until(2 * SECOND, |chassis| chassis.boards[1 - leader].leads));
+        }
+    }
+
     #[test]
     fn boards_do_not_wait_for_each_other_after_interrupted_failover() {
         for mut pair in pairs(Bus::I2c) {
             let leader = settle(&mut pair);
-            pair.chassis().reset(leader, 60 * SECOND);
+            pair.reset(leader, 60 * SECOND);
             let elections = pair.chassis().counts.elections;
             assert!(pair.run_until(5 * SECOND, |chassis| chassis.counts.elections > elections));
             pair.run(200 * MS);
@@ -298,6 +321,10 @@ mod tests {
                 settle(&mut pair);
                 pair.run(pair.below(SECOND));
                 pair.chassis().chip.with_memory(|memory| memory.clone_from(&chip));
+                // A write that finds the other chip fails, as after a bus error.
+                for board in &mut pair.chassis().boards {
+                    board.had_bus_error = true;
+                }
                 assert!(pair.run_until(150 * MS, |chassis| chassis.leader().is_none()));
                 assert!(pair.chassis().counts.swaps > 0);
                 settle(&mut pair);

@@ -1,16 +1,8 @@
-//! The simulated hardware: one chip, and two boards that can reset each other. `hal` connects the kit to it.
+//! What the search adds to the test kit's pair: a bit-level chip, its faults, and what each board has reported.
 
-use std::cell::{RefCell, RefMut};
-use std::future::poll_fn;
-use std::rc::Rc;
-use std::task::Poll;
+use std::task::Waker;
 
-use ostrakon_core::platform::event::Fault;
-use ostrakon_core::{
-    Ballot, DiskError, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership,
-    PeerSignal, Remains,
-};
-use ostrakon_kit::{Board, Clock};
+use ostrakon_core::FenceOutcome;
 
 use crate::chip::Chip;
 use crate::noise::Noise;
@@ -99,25 +91,20 @@ impl Outage {
     pub(crate) const ALL: [Self; 3] = [Self::StuckAt(0), Self::StuckAt(0xff), Self::Errors];
 }
 
+/// What a reset clears.
 #[derive(Default)]
 pub(crate) struct BoardState {
-    pub(crate) wakes_at: u64,
-    /// The firmware starts from scratch at `wakes_at`.
-    pub(crate) is_off: bool,
+    pub(crate) has_booted: bool,
     pub(crate) leads: bool,
     /// A board whose fence was refused lets its peer go first for a while.
     pub(crate) had_fence_refused: bool,
     pub(crate) follows: bool,
     pub(crate) has_seen_protection: bool,
     pub(crate) must_resign: bool,
-    /// The levels of its request and turn lines.
-    pub(crate) lines: [bool; 2],
     /// It waits for a change of the peer's lines.
     pub(crate) polls_lines: bool,
-    /// It drives the peer's reset input.
-    pub(crate) holds_peer: bool,
-    /// The time of blocking delays, which passes before the board next waits.
-    pub(crate) busy_us: u64,
+    /// Set while an interrupt would end its wait.
+    pub(crate) waker: Option<Waker>,
     pub(crate) had_bus_error: bool,
     pub(crate) was_last_read_dead: bool,
     pub(crate) transaction: Option<Transaction>,
@@ -133,6 +120,8 @@ pub(crate) struct Counts {
     pub(crate) leaderless_us: u64,
     pub(crate) swaps: u64,
     pub(crate) elections: u64,
+    /// Candidacies that have ended because the leader was alive after all.
+    pub(crate) withdrawals: u64,
     pub(crate) leaderships: u64,
     pub(crate) log_overflows: u64,
     pub(crate) longest_write_bytes: usize,
@@ -150,11 +139,10 @@ pub(crate) struct Counts {
 pub(crate) struct Chassis {
     pub(crate) setup: Setup,
     pub(crate) random: fastrand::Rng,
-    pub(crate) now: u64,
     pub(crate) chip: Chip,
     pub(crate) boards: [BoardState; 2],
-    /// How long a board boots after its peer has reset it.
-    pub(crate) boot_us: u64,
+    /// A board whose write has met `WriteFault::Reset`.
+    pub(crate) pending_reset: Option<usize>,
     /// This board's HAL hangs in every transaction.
     pub(crate) hanging_board: Option<usize>,
     /// One bit flips in the opcode or address of the next write.
@@ -187,15 +175,10 @@ impl Chassis {
         let chip = Chip::new(setup.bus, if random.bool() { 0 } else { 0xff });
         Self {
             setup,
-            now: 0,
             chip,
-            boards: [(); 2].map(|()| BoardState {
-                wakes_at: random.u64(..20 * MS),
-                is_off: true,
-                ..BoardState::default()
-            }),
+            boards: Default::default(),
             random,
-            boot_us: BOOT_US,
+            pending_reset: None,
             hanging_board: None,
             flips_next_command: false,
             recent_flips: 0,
@@ -219,32 +202,24 @@ impl Chassis {
         self.boards.iter().position(|board| board.leads)
     }
 
-    pub(crate) fn reset(&mut self, board: usize, off_us: u64) {
-        if let Some(transaction) = self.boards[board].transaction.take() {
+    /// Call this when a board has stopped. Its transaction ends at a random edge.
+    pub(crate) fn end_boot(&mut self, board: usize) {
+        let state = std::mem::take(&mut self.boards[board]);
+        if let Some(transaction) = state.transaction {
             self.transact(&transaction, &mut vec![0; transaction.reply_bytes], true);
         }
-        self.hold_peer(board, false);
-        self.records.faults.interruptions += u64::from(self.boards[board].leads);
+        self.records.faults.interruptions += u64::from(state.leads);
         // A boot loop during an outage must not use up the run's resets.
-        self.counts.resets += u64::from(!self.boards[board].is_off && self.outages[board].is_none());
-        self.boards[board] = BoardState {
-            wakes_at: self.now.saturating_add(off_us),
-            is_off: true,
-            ..BoardState::default()
-        };
-        let peer = &self.boards[1 - board];
-        if (self.setup.has_signal || peer.polls_lines) && !peer.is_off {
-            self.boards[1 - board].wakes_at = self.now;
+        self.counts.resets += u64::from(self.outages[board].is_none());
+
+        if self.setup.has_signal || self.boards[1 - board].polls_lines {
+            self.interrupt(1 - board);
         }
     }
 
-    /// Drives or releases the reset input of `board`'s peer.
-    pub(crate) fn hold_peer(&mut self, board: usize, holds: bool) {
-        let has_held = std::mem::replace(&mut self.boards[board].holds_peer, holds);
-        if holds {
-            self.reset(1 - board, NEVER);
-        } else if has_held {
-            self.boards[1 - board].wakes_at = self.now + self.boards[board].busy_us + self.boot_us;
+    pub(crate) fn interrupt(&mut self, board: usize) {
+        if let Some(waker) = self.boards[board].waker.take() {
+            waker.wake();
         }
     }
 
@@ -259,143 +234,5 @@ impl Chassis {
         let (fault, writes) = self.write_fault?;
         self.write_fault = writes.checked_sub(1).map(|writes| (fault, writes));
         (writes == 0).then_some(fault)
-    }
-}
-
-/// One board's drivers.
-#[derive(Clone)]
-pub(crate) struct Hardware {
-    pub(crate) chassis: Rc<RefCell<Chassis>>,
-    pub(crate) board: usize,
-}
-
-impl Hardware {
-    pub(crate) fn chassis(&self) -> RefMut<'_, Chassis> {
-        self.chassis.borrow_mut()
-    }
-
-    /// Lets the time of earlier blocking delays pass, and then `time_us`.
-    pub(crate) async fn sleep(&self, time_us: u64) {
-        let end = self.now().0.saturating_add(time_us);
-        poll_fn(|_| {
-            let chassis = &mut *self.chassis();
-            let board = &mut chassis.boards[self.board];
-            board.wakes_at = end;
-            board.busy_us = 0;
-            if chassis.now < end {
-                Poll::Pending
-            } else {
-                Poll::Ready(())
-            }
-        })
-        .await;
-    }
-
-    /// Sleeps for at most `time_us`. Any wakeup ends the sleep, as an interrupt does.
-    pub(crate) async fn wait_for_interrupt(&self, time_us: u64) {
-        self.sleep(0).await;
-        let end = self.now().0.saturating_add(time_us);
-        self.chassis().boards[self.board].wakes_at = end;
-        ostrakon_fakes::yield_now().await;
-    }
-}
-
-impl Clock for Hardware {
-    fn now(&self) -> Instant {
-        let chassis = self.chassis();
-        Instant(chassis.now + chassis.boards[self.board].busy_us)
-    }
-
-    fn span(&self) -> Duration {
-        Duration(u64::MAX)
-    }
-}
-
-impl Board for Hardware {
-    fn random(&mut self, bytes: &mut [u8]) -> bool {
-        self.chassis().random.fill(bytes);
-        true
-    }
-
-    fn fence_param(&self) -> FenceParam {
-        let mut param = FenceParam::default();
-        param.0[..self.chassis().setup.fence_param_bytes].fill(b'A' + self.board as u8);
-        param
-    }
-
-    fn fence(&mut self, _: Instant, request: &FenceRequest) -> Option<FenceOutcome> {
-        let chassis = &mut self.chassis();
-        let victim = usize::from(request.victim.fence_param.0[0] - b'A');
-        if chassis.refuses_fences {
-            chassis.boards[self.board].had_fence_refused = true;
-            return Some(FenceOutcome::Failed);
-        }
-        if !chassis.boards[victim].is_off {
-            let boot_us = chassis.boot_us;
-            chassis.reset(victim, boot_us);
-        }
-        Some(chassis.setup.fence)
-    }
-
-    fn is_fence_immediate(&self) -> bool {
-        true
-    }
-
-    fn follow(&mut self, _: Instant, leadership: Leadership) -> Option<Remains> {
-        let chassis = &mut self.chassis();
-        let leads = matches!(leadership, Leadership::Lead { .. });
-        assert!(!(leads && chassis.boards[1 - self.board].leads), "two leaders");
-        chassis.counts.leaderships += u64::from(leads && !chassis.boards[self.board].leads);
-        chassis.records.faults.interruptions += u64::from(!leads && chassis.boards[self.board].leads);
-        chassis.boards[self.board].leads = leads;
-        Some(Remains::Nothing)
-    }
-
-    fn peer_signal(&mut self) -> Option<PeerSignal> {
-        let chassis = &self.chassis();
-        let is_off = chassis.boards[1 - self.board].is_off;
-        chassis.setup.has_signal.then_some(if is_off {
-            PeerSignal::Down
-        } else {
-            PeerSignal::Alive
-        })
-    }
-
-    fn hear(&mut self, leader: Option<Ballot>) {
-        self.chassis().boards[self.board].follows = leader.is_some();
-    }
-
-    fn tell(&mut self, event: &Event) {
-        let chassis = &mut self.chassis();
-        match event {
-            Event::Elected(_) => {
-                chassis.counts.elections += 1;
-                chassis.last_winner = self.board;
-            }
-            Event::Fault(Fault::DiskSwapped) => chassis.counts.swaps += 1,
-            Event::Fault(Fault::WriteProtected) => chassis.boards[self.board].has_seen_protection = true,
-            Event::Fault(Fault::Repaired(_)) => chassis.counts.repairs += 1,
-            Event::Fault(Fault::LogFull) => chassis.counts.log_overflows += 1,
-            Event::Fault(Fault::Disk {
-                write: true,
-                error: DiskError::Failed,
-                ..
-            }) => {
-                assert!(
-                    chassis.boards[self.board].had_bus_error,
-                    "a block does not fit its frame"
-                );
-            }
-            Event::Fault(Fault::Disk {
-                error: DiskError::Medium,
-                ..
-            }) => {
-                assert!(
-                    !chassis.boards[self.board].was_last_read_dead,
-                    "a dead bus counts as a bad block"
-                );
-            }
-            _ => {}
-        }
     }
 }

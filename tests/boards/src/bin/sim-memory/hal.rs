@@ -1,77 +1,83 @@
 //! One board's `embedded-hal` pins, delay and buses, and the kit's arbiter and driver on them.
 
+use std::cell::{Cell, RefCell};
 use std::future::pending;
+use std::rc::Rc;
 
-use ostrakon_core::volume::Slot;
 use ostrakon_core::{DiskError, Duration};
-use ostrakon_fakes::hal::Pin;
+use ostrakon_fakes::hal::{self, Pin};
+use ostrakon_fakes::i2c_chip::{Chip, timed_bus_clear};
 use ostrakon_kit::embedded_hal::delay::DelayNs;
+use ostrakon_kit::embedded_hal::digital::OutputPin;
 use ostrakon_kit::embedded_hal::{i2c, spi};
 use ostrakon_kit::embedded_hal_async;
 use ostrakon_kit::pins::{Arbiter, Lines, ResetLine};
 use ostrakon_kit::shared_memory::AsyncSharedMemory;
+use ostrakon_testkit::hardware::{BusLine, Delay, PeerBusLine, Reset, sleep_async};
 
-use crate::chassis::{BOOT_US, Hardware, MS, NEVER, Outage, WriteFault};
+use crate::board::Hardware;
+use crate::chassis::{Outage, WriteFault};
 use crate::chip::ROUTINE;
 use crate::wires::Transaction;
 
 /// The assumed CPU time after each driver call.
-const CPU_US: u64 = 400;
+const CPU_TIME: Duration = Duration(400);
 /// A board that waits for the bus notices a change of its peer's lines after half a poll interval.
-const POLL_LATENCY_US: u64 = 25;
+const POLL_LATENCY: Duration = Duration(25);
 
-pub(crate) type Reset = ResetLine<Pin<'static>, Hardware>;
+/// The arbiter's line to the peer's reset input.
+pub(crate) type PeerReset = ResetLine<Reset, Delay>;
 
 impl Hardware {
-    /// The request (0) or turn (1) line of `owner`.
-    fn line(&self, owner: usize, line: usize) -> Pin<'static> {
+    /// An output that also wakes a peer that polls it.
+    fn own_line(&self, mut line: BusLine) -> Pin<'static> {
         let hardware = self.clone();
+        let mut is_high = false;
         Pin::new(move |level| {
-            let chassis = &mut *hardware.chassis();
             if let Some(level) = level
-                && std::mem::replace(&mut chassis.boards[owner].lines[line], level) != level
-                && chassis.boards[1 - owner].polls_lines
+                && level != is_high
             {
-                let peer = &mut chassis.boards[1 - owner];
-                peer.wakes_at = peer.wakes_at.min(chassis.now + POLL_LATENCY_US);
-            }
-            Some(chassis.boards[owner].lines[line])
-        })
-    }
+                is_high = level;
+                let Ok(()) = line.set_state(level.into());
 
-    pub(crate) fn reset_line(&self) -> Reset {
-        let hardware = self.clone();
-        let pin = Pin::new(move |level| {
-            let chassis = &mut hardware.chassis();
-            if let Some(level) = level {
-                chassis.hold_peer(hardware.board, !level);
+                let chassis = &mut hardware.chassis();
+                if chassis.boards[1 - hardware.board].polls_lines {
+                    chassis.interrupt(1 - hardware.board);
+                }
             }
-            Some(!chassis.boards[hardware.board].holds_peer)
-        });
-        ResetLine::new(pin, self.clone())
+            Some(is_high)
+        })
     }
 
     pub(crate) fn arbiter<'a>(
         &self,
-        reset: &'a Reset,
-    ) -> Arbiter<Pin<'static>, Pin<'static>, &'a Reset, Self> {
-        let [own, peer] =
-            [self.board, 1 - self.board].map(|owner| Lines::new(self.line(owner, 0), self.line(owner, 1)));
+        reset: &'a PeerReset,
+    ) -> Arbiter<Pin<'static>, PeerBusLine, &'a PeerReset, Self> {
+        let devices = self.devices;
+        let own = Lines::new(self.own_line(devices.request), self.own_line(devices.turn));
+        let peer = Lines::new(devices.peer_request, devices.peer_turn);
         let hold_max = Duration(self.chassis().setup.bus_hold_us_max);
-        Arbiter::new(
-            [Slot::First, Slot::Second][self.board],
-            own,
-            peer,
-            reset,
-            self.clone(),
-            hold_max,
-        )
+        Arbiter::new(devices.slot, own, peer, reset, self.clone(), hold_max)
+    }
+
+    /// The time of a bus clear passes after it, because the chip model cannot tell which board drives a line.
+    pub(crate) fn bus_clear<'a>(&self, chip: &'a RefCell<Chip>) -> impl FnMut() -> bool + use<'a> {
+        let time_us = Rc::new(Cell::new(0));
+        let sum = time_us.clone();
+        let mut clear = timed_bus_clear(chip, hal::Delay::new(move |us| sum.update(|sum| sum + us)));
+
+        let mut delay = self.devices.delay;
+        move || {
+            let is_clear = clear();
+            delay.delay_us(time_us.take() as u32);
+            is_clear
+        }
     }
 
     /// Fails if this board's side of the bus does. A board whose HAL hangs stays here, and keeps the bus.
     async fn begin_transaction(&self) -> Result<(), ()> {
         if self.chassis().hanging_board == Some(self.board) {
-            self.sleep(NEVER).await;
+            pending::<()>().await;
         }
         let chassis = &mut self.chassis();
         assert!(
@@ -105,13 +111,12 @@ impl Hardware {
             sent,
             reply_bytes: reply.len(),
         });
-        self.sleep(time_us).await;
+        sleep_async(Duration(time_us)).await;
         let fault = written_bytes.and_then(|bytes| self.chassis().note_write(bytes));
         match fault {
-            Some(WriteFault::Hang) => self.sleep(NEVER).await,
+            Some(WriteFault::Hang) => pending().await,
             Some(WriteFault::Reset) => {
-                let off_us = self.chassis().random.u64(MS..BOOT_US);
-                self.chassis().reset(self.board, off_us);
+                self.chassis().pending_reset = Some(self.board);
                 pending::<()>().await;
             }
             Some(WriteFault::BusError) | None => {}
@@ -144,17 +149,22 @@ impl Hardware {
 
 impl DelayNs for Hardware {
     fn delay_ns(&mut self, time_ns: u32) {
-        self.chassis().boards[self.board].busy_us += u64::from(time_ns / 1000);
+        // The kit asks for less than a microsecond only to reach a timer tick.
+        if time_ns >= 1000 {
+            self.devices.delay.delay_ns(time_ns);
+        }
     }
 }
 
 impl embedded_hal_async::delay::DelayNs for Hardware {
     /// Only the arbiter calls this. Polls that would find the lines unchanged are skipped, for up to 1 ms.
     async fn delay_ns(&mut self, _: u32) {
-        self.sleep(0).await;
         self.chassis().boards[self.board].polls_lines = true;
-        self.wait_for_interrupt(MS).await;
+        let has_changed = self.wait_for_interrupt(Duration::from_millis(1)).await;
         self.chassis().boards[self.board].polls_lines = false;
+        if has_changed {
+            sleep_async(POLL_LATENCY).await;
+        }
     }
 }
 
@@ -193,14 +203,14 @@ impl embedded_hal_async::spi::SpiDevice for Hardware {
             [Write(command), Write(data)] => self.move_data(0, [*command, *data].concat(), &mut []).await,
             [Write(command @ [_, _, ..]), Read(reply)] => self.move_data(0, command.to_vec(), reply).await,
             _ => {
-                let chassis = &mut self.chassis();
+                self.devices.delay.delay_us(1);
+                let chassis = &mut self.chassis.borrow_mut();
                 let floating = match chassis.outages[self.board] {
                     Some(Outage::StuckAt(byte)) => Some(byte),
                     _ => None,
                 };
                 chassis.command(operations, floating);
                 chassis.boards[self.board].had_bus_error |= chassis.recent_flips != 0;
-                chassis.boards[self.board].busy_us += 1;
                 Ok(())
             }
         };
@@ -209,18 +219,18 @@ impl embedded_hal_async::spi::SpiDevice for Hardware {
 }
 
 /// A driver whose calls take CPU time after they have released the bus.
-pub(crate) struct WithCpuTime<M>(pub(crate) M, pub(crate) Hardware);
+pub(crate) struct WithCpuTime<M>(pub(crate) M);
 
 impl<M: AsyncSharedMemory> AsyncSharedMemory for WithCpuTime<M> {
     async fn read(&mut self, offset: u32, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
         let result = self.0.read(offset, bytes, limit).await;
-        self.1.sleep(CPU_US).await;
+        sleep_async(CPU_TIME).await;
         result
     }
 
     async fn write(&mut self, offset: u32, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {
         let result = self.0.write(offset, bytes, limit).await;
-        self.1.sleep(CPU_US).await;
+        sleep_async(CPU_TIME).await;
         result
     }
 

@@ -1,10 +1,12 @@
-//! `cargo xtask sim-memory`: two boards with the real kit on a simulated FRAM, in virtual time.
+//! `cargo xtask sim-memory`: two boards of the test kit on a bit-level FRAM.
 
 #![forbid(unsafe_code)]
 
 mod availability;
+mod board;
 mod chassis;
 mod chip;
+mod firmware;
 mod hal;
 mod noise;
 mod pair;
@@ -44,10 +46,10 @@ fn measure(setup: Setup, seed: u64) -> [u64; 4] {
     let first_boot = pair.elect();
     pair.run(30 * SECOND + pair.below(SECOND));
     let leader = pair.chassis().leader().expect("the leader stays");
-    pair.chassis().reset(leader, NEVER);
+    pair.reset(leader, NEVER);
     let failover = pair.elect();
     for board in 0..2 {
-        pair.chassis().reset(board, board as u64 * seed * MS);
+        pair.reset(board, board as u64 * seed * MS);
     }
     let power_on = pair.elect();
     [
@@ -221,7 +223,7 @@ mod tests {
             );
             pair.elect();
             let standby = 1 - pair.chassis().leader().unwrap();
-            pair.chassis().reset(standby, SECOND);
+            pair.reset(standby, SECOND);
             pair.chassis().write_fault = Some((WriteFault::Hang, 0));
             assert_eq!(
                 pair.run_until(60 * SECOND, |chassis| chassis.counts.leaderships > 1),
@@ -266,12 +268,6 @@ mod tests {
             assert_eq!(after.elections, before.elections);
             assert!(after.saves > before.saves + 50);
         }
-    }
-
-    /// In this run, the leader resigns just after its standby has withdrawn a candidacy.
-    #[test]
-    fn withdrawn_candidate_takes_over_promptly() {
-        assert!(search::run(75).bounded_faults > 0);
     }
 
     mod slow {

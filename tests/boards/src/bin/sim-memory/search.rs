@@ -51,7 +51,7 @@ fn fail_a_write(pair: &mut Pair, fault: WriteFault, writes: u64) {
 /// Resets winners before they can claim the superblock, which fills the election log.
 pub(crate) fn reset_winners(pair: &mut Pair, winners: u64) {
     for board in 0..2 {
-        pair.chassis().reset(board, MS);
+        pair.reset(board, MS);
     }
     for _ in 0..winners {
         let elections = pair.chassis().counts.elections;
@@ -60,7 +60,7 @@ pub(crate) fn reset_winners(pair: &mut Pair, winners: u64) {
         // A seal takes 28 writes.
         fail_a_write(pair, WriteFault::Reset, 28);
         let winner = pair.chassis().last_winner;
-        pair.chassis().reset(winner, MS);
+        pair.reset(winner, MS);
     }
 }
 
@@ -69,7 +69,7 @@ fn cut_off_a_board(pair: &mut Pair) {
     let board = pair.below(2) as usize;
     if pair.below(2) == 0 {
         let victim = pair.chassis().last_winner;
-        pair.chassis().reset(victim, MS);
+        pair.reset(victim, MS);
     }
     pair.run(pair.below(2 * SECOND));
     let outage = Outage::ALL[pair.below(3) as usize];
@@ -126,7 +126,7 @@ fn inject_fault(pair: &mut Pair) {
             let boards: &[usize] = [&[0][..], &[1], &[0, 1]][pair.below(3) as usize];
             for &board in boards {
                 let off_us = pair.below(BOOT_US);
-                pair.chassis().reset(board, off_us);
+                pair.reset(board, off_us);
             }
         }
         17..=19 => cut_off_a_board(pair),
