@@ -219,11 +219,17 @@ impl Report<'_> {
             }
         }
 
-        let passed = self
-            .findings
-            .iter()
-            .filter(|finding| finding.level == Level::Good);
-        text += &format!("good     checks passed: {} (--json lists them)\n", passed.count());
+        // The operator knows this host's settings, but not what the fence devices and the leader have answered.
+        let (answers, others): (Vec<_>, Vec<_>) = (self.findings.iter())
+            .filter(|finding| finding.level == Level::Good)
+            .partition(|finding| matches!(finding.topic, Topic::FenceStatus | Topic::SharedDisk));
+        for answer in answers {
+            text += &format!("good     {}\n", printable(self.message(answer)));
+        }
+        text += &format!(
+            "good     other checks passed: {} (--json lists them)\n",
+            others.len()
+        );
         text.extend(self.plan().map(|plan| format!("\n{plan}\n")));
 
         text += "\nOnly you can confirm:";

@@ -69,7 +69,7 @@ fn daemon_and_commands_share_one_config_file() {
         until("a working store", || {
             fixture.run(&["status", &file]).status.success()
         });
-        expect_output(&fixture, 0, &["check", &file], unit);
+        expect_output(&fixture, 0, &["check", &file, "--json"], unit);
         expect_output(&fixture, 2, &["standby", &file], "runs no service");
         expect_output(&fixture, 0, &["dump", &file, "seats"], "seat=2");
         let yaml = write(&fixture, "a.yml", "name: a");

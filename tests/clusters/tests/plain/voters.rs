@@ -227,7 +227,11 @@ fn status_distinguishes_frozen_from_live_leader() {
 fn check_accepts_gateway_options() {
     let seats = Seats::new();
     let url = format!("--listen-client-urls=http://{}", free_addr());
-    seats.expect_output(0, &["check", &seats.unit_file(&url)], "the gateway can listen");
+    seats.expect_output(
+        0,
+        &["check", &seats.unit_file(&url), "--json"],
+        "the gateway can listen",
+    );
     let tls = format!(
         "{} --cert-file /no/such.pem --key-file /no/such.key",
         url.replace("http:", "https:")

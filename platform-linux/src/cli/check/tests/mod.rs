@@ -233,6 +233,10 @@ fn report_lists_all_findings_and_startup_verdict() {
         ["options", "program", "disk", "watchdog"]
     );
     assert!(!text.contains('\x1b'));
+    assert!(
+        text.starts_with("refusal ") && text.matches("\ngood ").count() == 1,
+        "{text}"
+    );
     let (_, end) = text.split_once("Only you can confirm:").unwrap();
     assert!(
         end.contains("drill") && !end.contains("initiator") && !end.contains("refusal"),
