@@ -519,7 +519,7 @@ mod tests {
             "ostrakon_leads{rid=\"0000000000000007\",volume=\"01010101010101010101010101010101\"} 1\n",
             "event=\"serving\"} 1\n",
             "ostrakon_term{",
-            r#"service="a\"\\\n"} 1"#,
+            r#"service="a\"\\\\n"} 1"#,
             "kind=\"log_full\"} 1\n",
             "result=\"done\"} 1\n",
             "result=\"failed\"} 1\n",
