@@ -322,7 +322,8 @@ impl RunMonitor {
         let footprint = Footprint {
             mounted,
             more_disks: devices,
-            read_only_shares,
+            // A share may have been mounted again with other options.
+            read_only_shares: &read_only_shares & &self.options.read_only_shares.paths(),
             errors: self.disk_errors.as_ref(),
             open_device: is_open.then_some(OpenDevice::Seen),
             addresses: self.may_add_addresses().then_some(AddressesBefore::Known(before)),

@@ -57,6 +57,9 @@ impl ReadOnlyShares {
 pub(super) struct ShareGuard {
     shares: ReadOnlyShares,
     table: MountWatch,
+    /// The shares that the host has mounted since the start. The program may have written before they were
+    /// protected, so its stop must flush them.
+    pub(super) late: BTreeSet<PathBuf>,
 }
 
 impl ShareGuard {
@@ -70,28 +73,23 @@ impl ShareGuard {
         for share in shares.topmost(&table.read()?) {
             make_read_only(&share.path)?;
         }
-        Ok(Some(Self { shares, table }))
+        let late = BTreeSet::new();
+        Ok(Some(Self { shares, table, late }))
     }
 
     pub(super) const fn table(&self) -> &MountWatch {
         &self.table
     }
 
-    /// Protects the shares that the host has mounted since. The program may have been faster, so its stop still
-    /// flushes them.
+    /// Protects the shares that the host has mounted since the last call.
     pub(super) fn protect_new(&mut self) -> io::Result<()> {
         for share in self.shares.topmost(&self.table.read()?) {
             // A share without a master is the program's own.
             if !share.is_writable || !share.has_master {
                 continue;
             }
-            match make_read_only(&share.path) {
-                Ok(()) => log_error(format_args!(
-                    "the new share {} is read-only for the service. `ostrakon check` says why",
-                    share.path.display()
-                )),
-                Err(error) => log_error(error),
-            }
+            self.late.insert(share.path.clone());
+            make_read_only(&share.path).unwrap_or_else(log_error);
         }
         Ok(())
     }
@@ -99,7 +97,13 @@ impl ShareGuard {
 
 fn make_read_only(share: &Path) -> io::Result<()> {
     match kernel::forbid_writes(&CString::new(share.as_os_str().as_bytes())?) {
-        Ok(()) => Ok(()),
+        Ok(()) => {
+            log_error(format_args!(
+                "the share {} is read-only for the service. `ostrakon check` says why",
+                share.display()
+            ));
+            Ok(())
+        }
         // A mount over one of its parents hides it.
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidInput) => Ok(()),
         Err(error) => Err(io::Error::other(format!(
@@ -142,6 +146,7 @@ mod tests {
                          6 0 0:6 / /tmp/own rw - nfs4 x rw,soft\n";
             fs::write("/tmp/table", later).unwrap();
             guard.protect_new().unwrap();
+            assert_eq!(guard.late, [PathBuf::from("/tmp/later")].into());
         }
         Some(names.map(|name| fs::write(format!("/tmp/{name}/file"), "").is_ok()))
     }

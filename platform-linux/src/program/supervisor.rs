@@ -463,9 +463,15 @@ impl Supervisor {
 
         self.report_mounts()?;
         // Only this process sees the network filesystems that the program has mounted.
-        if let Some(mounts) = &self.mounts {
-            self.has_unseen_mounts |= leftovers::write_out_shares(&mounts.shares_before).is_some();
+        let mut left_out = match &self.mounts {
+            Some(mounts) => mounts.shares_before.clone(),
+            None if self.share_guard.is_some() => mounted::shares(),
+            None => return Ok(()),
+        };
+        if let Some(guard) = &self.share_guard {
+            left_out.retain(|share| !guard.late.contains(share));
         }
+        self.has_unseen_mounts |= leftovers::write_out_shares(&left_out).is_some();
         Ok(())
     }
 

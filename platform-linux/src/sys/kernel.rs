@@ -407,6 +407,11 @@ pub(crate) fn forbid_writes(mount_point: &CStr) -> io::Result<()> {
     set_mount(mount_point, 0, MOUNT_ATTR_RDONLY, 0)
 }
 
+/// Whether this kernel has the call behind [`forbid_writes`].
+pub(crate) fn can_forbid_writes() -> bool {
+    forbid_writes(c"").is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+}
+
 /// Forbids opening devices on this mount and on all mounts below it. Needs Linux 5.12.
 pub(crate) fn forbid_devices(mount_point: &CStr) -> io::Result<()> {
     set_mount(mount_point, libc::AT_RECURSIVE, MOUNT_ATTR_NODEV, 0)

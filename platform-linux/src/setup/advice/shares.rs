@@ -4,7 +4,7 @@ use crate::program::service::Launch;
 use crate::program::{ReadOnlyShares, namespace};
 use crate::setup::hazard::Deployment;
 use crate::setup::{Findings, Hazard, Options, Topic};
-use crate::sys::mounted;
+use crate::sys::{kernel, mounted};
 
 /// The shares on which a write could land after a failover.
 fn unsafe_shares(options: &Options) -> ReadOnlyShares {
@@ -29,6 +29,7 @@ pub(in crate::setup) fn read_only(options: &Options) -> ReadOnlyShares {
     if has_program
         && !options.accepted_hazards.contains(&Hazard::NetworkShare)
         && Deployment::of(options).refuses(Hazard::NetworkShare, options)
+        && kernel::can_forbid_writes()
         && namespace::are_granted().unwrap_or(false)
     {
         unsafe_shares(options)
@@ -81,7 +82,7 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
         if read_only(options).includes(share) {
             about.warn(
                 format!("the service sees {path} as read-only, because {danger}"),
-                format!("If the service must write there, {remedy}"),
+                format!("If the service or one of its hooks writes there, {remedy}"),
             );
         } else {
             about.hazard(
