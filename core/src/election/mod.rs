@@ -199,6 +199,12 @@ impl Election {
         }
     }
 
+    /// See [`Mount::presume_leader_alive`](crate::mount::Mount::presume_leader_alive).
+    #[cfg_attr(not(feature = "voter"), allow(dead_code))]
+    pub(crate) const fn presume_leader_alive(&mut self, until: Instant) {
+        self.voter.inputs.patient_until = until;
+    }
+
     /// Sets whether the platform knows that other hosts cannot reach this one.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) fn set_cut_off(&mut self, now: Instant, is_cut_off: bool) {

@@ -71,7 +71,7 @@ pub(super) struct Inputs {
     /// The leader's death is not confirmed yet, so a candidate goes no further than its seal.
     pub(super) holds_back: bool,
     pub(super) pairing: Pairing,
-    /// This voter's disk has failed, so the leader may be in an outage, and does not count as dead before then.
+    /// The leader does not count as dead before then. It may be in an outage of the disk, or still be booting.
     pub(super) patient_until: Instant,
     /// The named leader may have requested a power fence of this host, for one of its clients.
     pub(super) may_be_fenced: bool,

@@ -179,6 +179,15 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
+    /// For the Linux platform: this voter still rings the doorbell for the leader that the superblock names, but does
+    /// not challenge it before `until`.
+    #[doc(hidden)]
+    pub const fn presume_leader_alive(&mut self, until: Instant) {
+        if let Some(election) = &mut self.election {
+            election.presume_leader_alive(until);
+        }
+    }
+
     /// Sets the longest [`write_time_max`](crate::Config::write_time_max) of the other voters, which
     /// the device does not show. After a later fence, this voter waits for the longer of that time
     /// and its own.

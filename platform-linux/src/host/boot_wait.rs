@@ -3,10 +3,13 @@
 //! That host knows that it has rebooted, and takes over without a fence. Any other winner would power it off, and
 //! it would stay off. So a voter whose boot has seen no leader delays its candidacy. It still votes. Safety does
 //! not depend on the delay.
+//!
+//! That leader may also be serving behind a broken network. So the voter first rings the doorbell, as a pre-candidate
+//! that does not presume it dead. It then only follows, because pre-candidates compete for the support of the others.
 
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::{Ballot, VolumeId};
-use ostrakon_core::mount::Mount;
+use ostrakon_core::mount::{Eagerness, Mount};
 use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_core::server::Memory;
 use ostrakon_core::server::service::Service;
@@ -20,6 +23,9 @@ use crate::runtime::RuntimeDir;
 /// How much later than this host the last leader may reach the volume without being fenced.
 const BOOT_SKEW_MAX: Duration = Duration::from_secs(120);
 
+/// How long a voter rings the doorbell, from its start.
+const RINGING_TIME: Duration = Duration::from_secs(10);
+
 /// How often an operator's confirmation is looked for.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -28,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) struct BootWait {
     runtime: RuntimeDir,
     volume: VolumeId,
-    /// `None` if this voter need not wait.
+    /// `None` if this voter need not wait. It still records the first leader, for its later starts.
     awaited: Option<AwaitedLeader>,
 }
 
@@ -38,6 +44,7 @@ pub(super) struct AwaitedLeader {
     pub(super) until: Instant,
     /// The live leader that the superblock named at the start. It changes with a claim or a clean stop.
     named: Option<Ballot>,
+    rings_until: Instant,
 }
 
 /// The newest leader or candidate that a winner would have to fence.
@@ -62,7 +69,12 @@ impl BootWait {
             let until = noted_end.unwrap_or(now + BOOT_SKEW_MAX);
             config.runtime.note_boot_wait_end(config.volume, until);
             let named = volume.view().live_server();
-            awaited = Some(AwaitedLeader { entry, until, named });
+            awaited = Some(AwaitedLeader {
+                entry,
+                until,
+                named,
+                rings_until: now + RINGING_TIME,
+            });
         }
 
         Some(Self {
@@ -78,7 +90,7 @@ impl BootWait {
 
     /// Whether this boot never has to wait again.
     pub(super) fn is_over<M: Memory, S: Service>(&self, now: Instant, mount: &Mount<M, S>) -> bool {
-        if mount.connected_to().is_some() {
+        if mount.connected_to().is_some() || mount.sees_alive().is_some() {
             return true;
         }
         let Some(awaited) = &self.awaited else {
@@ -92,7 +104,18 @@ impl BootWait {
             || self.runtime.is_confirmed(self.volume, awaited.entry.ballot)
     }
 
-    pub(super) fn end(self) {
+    /// Keeps this voter from becoming a candidate. That overrides the priority which the loop's extension sets in
+    /// each turn.
+    pub(super) fn hold<M: Memory, S: Service>(&self, now: Instant, mount: &mut Mount<M, S>) {
+        let Some(awaited) = &self.awaited else { return };
+        mount.presume_leader_alive(awaited.until);
+        if awaited.named.is_none() || now >= awaited.rings_until {
+            mount.set_eagerness(Eagerness::Unwilling);
+        }
+    }
+
+    pub(super) fn end<M: Memory, S: Service>(self, mount: &mut Mount<M, S>) {
+        mount.presume_leader_alive(Instant(0));
         self.runtime.note_boot_wait_end(self.volume, Instant(0));
     }
 

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use mio::{Events, Poll, Token};
 use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::mount::{Eagerness, Leadership, Mount, Remains};
+use ostrakon_core::mount::{Leadership, Mount, Remains};
 use ostrakon_core::platform::disk::DiskRequest;
 use ostrakon_core::platform::event::Unmounted;
 use ostrakon_core::platform::fence::FenceOutcome;
@@ -241,15 +241,12 @@ impl System {
         self.program_changed = true;
     }
 
-    /// Keeps this voter from becoming a candidate while it waits for the last leader. That overrides the priority
-    /// which the loop's extension sets in each turn.
     pub(super) fn apply_boot_wait<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
         let now = clock::now();
         if let Some(wait) = self.boot_wait.take_if(|wait| wait.is_over(now, mount)) {
-            wait.end();
-        }
-        if self.boot_wait.as_ref().and_then(BootWait::awaited).is_some() {
-            mount.set_eagerness(Eagerness::Unwilling);
+            wait.end(mount);
+        } else if let Some(wait) = &self.boot_wait {
+            wait.hold(now, mount);
         }
     }
 

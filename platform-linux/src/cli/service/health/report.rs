@@ -320,7 +320,7 @@ impl Health<'_> {
             for &addr in host.voter.into_iter().flat_map(|voter| &voter.fenced_hosts) {
                 if view.hosts.iter().all(|other| other.addr() != Some(addr)) {
                     lines.push(format!(
-                        "{addr}: {name} has fenced this host, and it has not returned. Power it on, or restart \
+                        "the host at {addr} has not returned since {name} fenced it. Power it on, or restart \
                          ostrakon there. If it is gone for good, {removal}"
                     ));
                 }
@@ -494,7 +494,7 @@ fn failover_advice(failover: PendingFailover) -> String {
             victim.addr
         ),
         PendingFailover::BootWait(leader, _) => format!(
-            "power on the host at {}, or wait. Either way, no command is needed",
+            "power on the host at {}. If it is on, check the network, and run `ostrakon check NAME` there",
             leader.addr
         ),
         PendingFailover::Elected(candidate) => format!(

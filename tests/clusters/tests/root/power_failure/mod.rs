@@ -163,7 +163,7 @@ fn last_leader_never_returns() {
     let is_listed = || {
         site.status(0, 1)["advice"]
             .to_string()
-            .contains("10.77.0.1:7000: 1 has fenced")
+            .contains("10.77.0.1:7000 has not returned")
     };
     wait::until("the fenced host in the status", is_listed);
     assert!(site.admin(0, 1, "cleanup", &[]).status.success());
@@ -201,4 +201,28 @@ fn confirmation_ends_the_wait_for_the_last_leader() {
 
     await_verdict(&site, 0, 1, "degraded");
     assert_eq!(site.cuts(), [0; 0]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn leader_that_serves_behind_a_broken_network_ends_the_wait() {
+    let Some(mut site) = after_power_failure(&[0]) else {
+        return;
+    };
+    for part in parts(1).into_iter().chain([Part::Host(0)]) {
+        restore(&mut site, 1, part);
+    }
+    await_verdict(&site, 0, 0, "degraded");
+
+    site.lan.isolate(1).unwrap();
+    restore(&mut site, 1, Part::Host(1));
+    wait::until("the leader's answer on the disk", || {
+        site.status(0, 1)["summary"].to_string().contains("is alive")
+    });
+
+    // The timeout is half of the wait.
+    site.lan.rejoin(1).unwrap();
+    site.lan.disconnect(0).unwrap();
+    site.lan.kill(0).unwrap();
+    await_verdict(&site, 0, 1, "degraded");
 }
