@@ -157,6 +157,7 @@ impl Subject {
 
     /// Adds the file location to an option error, and mentions ignored lines that may have caused it.
     pub(super) fn explain(&self, why: Problem) -> Failure {
+        let may_pass = why.may_pass;
         let mut text = match (&self.unit, self.file.name()) {
             (Some(unit), None) => format!("{}: {why}", unit.configuration.display()),
             _ => self.file.locate(why).to_string(),
@@ -167,7 +168,10 @@ impl Subject {
                 .flat_map(|unit| &unit.problems)
                 .map(|problem| format!(". Also, {}", problem.message)),
         );
-        invalid(text)
+        Cause::Options.because(Problem {
+            may_pass,
+            ..text.into()
+        })
     }
 }
 
