@@ -13,10 +13,11 @@ use super::Options;
 use crate::disk::{Disk, Stack};
 use crate::sys::root::Root;
 
-/// The filesystems that only one machine can mount. Any other may be shared.
-const LOCAL_TYPES: [&str; 19] = [
-    "bcachefs", "btrfs", "devtmpfs", "exfat", "ext2", "ext3", "ext4", "f2fs", "fuseblk", "jfs", "nilfs2",
-    "ntfs3", "overlay", "ramfs", "rootfs", "tmpfs", "vfat", "xfs", "zfs",
+/// The filesystems that only one machine can mount. Any other may be shared. GlusterFS and CephFS add a
+/// subtype to `fuse`.
+const LOCAL_TYPES: [&str; 20] = [
+    "bcachefs", "btrfs", "devtmpfs", "exfat", "ext2", "ext3", "ext4", "f2fs", "fuse", "fuseblk", "jfs",
+    "nilfs2", "ntfs3", "overlay", "ramfs", "rootfs", "tmpfs", "vfat", "xfs", "zfs",
 ];
 
 /// The names are stable: configuration files contain them.

@@ -167,6 +167,7 @@ fn host_hazards_need_a_volume_that_another_machine_can_open() {
         ("ext4", &*host.addr, &[][..]),
         ("nfs4", &*host.addr, &[]),
         ("ext4", "192.0.2.1:340", &["daemon-client"]),
+        ("fuse", "192.0.2.1:340", &["daemon-client"]),
         ("nfs4", "192.0.2.1:340", &all),
         ("fuse.glusterfs", "192.0.2.1:340", &all),
         ("gpfs", "192.0.2.1:340", &all),
