@@ -34,7 +34,7 @@ const LIBRARIES: [&[&str]; 2] = [
 /// Files and directories of the repository, and their places in each archive.
 const FILES: [(&str, &str); 5] = [
     ("core/c/examples", "examples"),
-    ("core/c/archive/README.md", "README.md"),
+    ("xtask/c-archives/README.md", "README.md"),
     ("docs", "docs"),
     ("LICENSE-APACHE", "LICENSE-APACHE"),
     ("LICENSE-MIT", "LICENSE-MIT"),
@@ -101,6 +101,7 @@ fn build(target: &str, is_host: bool) -> Result<PathBuf> {
     for (from, to) in FILES {
         copy(&workspace().join(from), &root.join(to))?;
     }
+    adjust_links(&root)?;
     if is_host {
         install_sim(&root)?;
     }
@@ -144,6 +145,15 @@ fn install_library(root: &Path, target: &str, options: &[&str]) -> Result<()> {
 
     succeed(&mut cmake(&["--build", "."]))?;
     output(cmake(&["--install", ".", "--prefix"]).arg(root)).map(drop)
+}
+
+/// Points the manual's links to the examples and headers at their places in the archive, and back.
+fn adjust_links(root: &Path) -> Result<()> {
+    let script = r"s#core/c/(sim/)?(examples|include)#\2#g; s#\.\./\.\./\.\./docs/#../docs/#g";
+    let mut find = Command::new("find");
+    find.arg(root)
+        .args(["-name", "*.md", "-exec", "sed", "-Ei", script, "{}", "+"]);
+    succeed(&mut find)
 }
 
 fn install_sim(root: &Path) -> Result<()> {

@@ -42,11 +42,11 @@ fn memory_and_open_files_do_not_grow_with_the_boots() {
         (figures.next().unwrap(), figures.next().unwrap())
     };
 
-    // The longer run has 3,600 boots, each of which dirties 16 pages.
+    // The longer run has 3,600 boots, each of which dirties 16 pages. The margin allows for huge pages.
     let (files, pages) = files_and_pages(30);
     let (later_files, later_pages) = files_and_pages(1000);
     assert_eq!(later_files, files);
-    assert!(later_pages < pages + 400, "{pages} pages became {later_pages}");
+    assert!(later_pages < pages + 3_500, "{pages} pages became {later_pages}");
 }
 
 #[test]
