@@ -82,11 +82,12 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
 /// reason for that: a refused start, or a stopped service, whose filesystems may have been restored.
 fn waive_stamps(args: &Args, volume: VolumeId, view: Option<&ClusterView<'_>>) -> Result<bool, Exit> {
     let service_works = view.is_some_and(ClusterView::service_works);
-    let hosts = view
-        .and_then(ClusterView::bulletin)
-        .map_or(0, |bulletin| bulletin.hosts.len());
-    // A peer that had the newer data would be running the service.
-    let is_down_on_peer = hosts > 1 && !service_works;
+    // Then no host has the newer data, as after a restore of the shared disk.
+    let is_refused_everywhere = view.is_some_and(|view| {
+        let mut hosts = view.hosts.iter().filter(|host| host.report.is_some());
+        hosts.clone().count() > 1
+            && hosts.all(|host| host.voter.is_some_and(|voter| voter.has_refused_filesystem))
+    });
 
     let mut has_waived = false;
     for state_dir in StateDir::all(volume) {
@@ -97,7 +98,7 @@ fn waive_stamps(args: &Args, volume: VolumeId, view: Option<&ClusterView<'_>>) -
             continue;
         }
 
-        if is_refused && !record.is_own() && !is_down_on_peer && !args.accept_loss {
+        if is_refused && !record.is_own() && !is_refused_everywhere && !args.accept_loss {
             return Err(Exit::Refused.because(format_args!(
                 "{}: a filesystem of this host lacks writes that another host may still have. Attach the shared \
                  disk. To discard those writes, run `ostrakon trust-disk NAME --accept-loss` on this host",

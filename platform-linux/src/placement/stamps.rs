@@ -63,7 +63,9 @@ impl StampRecord {
 pub(super) struct StampFile {
     state: StateDir,
     pub(super) saved: StampRecord,
-    saving: Background<()>,
+    /// Each save returns whether it has failed.
+    saving: Background<bool>,
+    has_failed: bool,
 }
 
 impl StampFile {
@@ -72,12 +74,13 @@ impl StampFile {
             saved: state.stamp_record(),
             state,
             saving: Background::new(orders),
+            has_failed: false,
         }
     }
 
     /// Does not block. Call this in every loop iteration.
     pub(super) fn save(&mut self, record: &StampRecord) {
-        self.saving.take();
+        self.has_failed = self.saving.take().unwrap_or(self.has_failed);
         if self.saved == *record || self.saving.is_busy() {
             return;
         }
@@ -85,12 +88,17 @@ impl StampFile {
         self.saved = record.clone();
         let state = self.state.clone();
         let record = record.clone();
+        let is_reported = self.has_failed;
         self.saving.begin(move || {
-            if let Err(error) = state.save_stamp_record(&record) {
+            let saved = state.save_stamp_record(&record);
+            if let Err(error) = &saved
+                && !is_reported
+            {
                 log_error(format_args!(
                     "cannot save the filesystems' stamp, so this host will lose it on restart: {error}"
                 ));
             }
+            saved.is_err()
         });
     }
 }
@@ -201,8 +209,9 @@ impl Stamps {
     pub(super) fn handle_outcome(&mut self, outcome: &StampOutcome) {
         let (stamp, stamped) = match outcome {
             StampOutcome::Stamped(stamp, stamped) | StampOutcome::Renewed(stamp, stamped) => {
-                (*stamp, stamped)
+                (*stamp, &stamped[..])
             }
+            StampOutcome::Erased(stamp) => (*stamp, &[][..]),
             StampOutcome::Refused(cause) => {
                 return self.record.refusal = Some(StampOutcome::with_remedy(cause));
             }
@@ -215,7 +224,7 @@ impl Stamps {
             // must come first.
             _ if is_start && self.is_waived() => stamp,
             // The filesystems still have the last stamp, which remains worth checking.
-            _ if stamped.is_empty() => return,
+            _ if stamped.is_empty() && !matches!(outcome, StampOutcome::Erased(_)) => return,
             known => known.map(|known| known.restored).unwrap_or_default(),
         };
         let entry = |directory: &String| (hash(directory), stamped.contains(directory));
@@ -285,6 +294,16 @@ mod tests {
         start(&mut own, 3, &[]);
         assert_eq!(own.check().unwrap().newest, Stamp(2, 0));
         assert_eq!(expected(&own), ["/a"]);
+    }
+
+    #[test]
+    fn stamp_that_is_erased_and_cannot_be_renewed_is_not_expected() {
+        let [mut leader, mut standby] = [(); 2].map(|()| host(&["/a"], StampRecord::default()));
+        standby.hear(&start(&mut leader, 1, &["/a"]));
+
+        leader.handle_outcome(&StampOutcome::Erased(Stamp(1, 1)));
+        standby.hear(leader.announcement().unwrap());
+        assert!(expected(&leader).is_empty() && expected(&standby).is_empty());
     }
 
     #[test]

@@ -51,7 +51,8 @@ impl NotifySocket {
     pub(super) fn offer_to(program: &mut Command, uid: u32) -> io::Result<(Arc<Self>, TempDir)> {
         // Old files in /tmp get cleaned away, and other users may be unable to enter $TMPDIR.
         let dir = TempDir::with_prefix_in("ostrakon-notify-", "/run")
-            .or_else(|_| TempDir::with_prefix("ostrakon-"))?;
+            .or_else(|_| TempDir::with_prefix("ostrakon-"))
+            .or_else(|_| TempDir::with_prefix_in("ostrakon-", "/dev/shm"))?;
         let path = dir.path().join("notify");
         let socket = UnixDatagram::bind(&path)?;
         rustix::net::sockopt::set_socket_passcred(&socket, true)?;

@@ -99,6 +99,8 @@ pub enum StampOutcome {
     Stamped(Stamp, Vec<String>),
     /// The same for a later stamp of the running service.
     Renewed(Stamp, Vec<String>),
+    /// No filesystem has taken this stamp, and one has lost its last stamp, which must no longer be expected.
+    Erased(Stamp),
     /// The service is not started. The text has the cause.
     Refused(String),
 }
@@ -155,19 +157,26 @@ impl StampCheck {
         }
     }
 
-    /// Renews the stamp on these filesystems until the process ends. A thread does that, because a write may hang.
+    /// Renews the stamp until the process ends. A thread does that, because a write may hang. `stamped` has the mount
+    /// points at which the start has succeeded. The others are tried too, because a full disk may get space.
     pub(super) fn keep_renewing(
         self,
         stamp: Stamp,
-        directories: Vec<String>,
+        mounted: &[Filesystem],
+        stamped: &[String],
         report: fn(StampOutcome),
     ) -> io::Result<()> {
         let mut filesystems = Vec::new();
-        for directory in directories {
+        for Filesystem { directory, .. } in mounted {
+            let Ok(found) = std::fs::metadata(directory) else {
+                continue;
+            };
+            let has_stamp = stamped.contains(directory);
             filesystems.push(StampedFilesystem {
-                device: std::fs::metadata(&directory)?.dev(),
-                directory,
-                has_failed: false,
+                directory: directory.clone(),
+                device: found.dev(),
+                expected: has_stamp.then_some(stamp),
+                has_failed: !has_stamp,
             });
         }
         if filesystems.is_empty() {
@@ -191,6 +200,8 @@ impl StampCheck {
 struct StampedFilesystem {
     directory: String,
     device: u64,
+    /// The last durable stamp, until it is found to be gone.
+    expected: Option<Stamp>,
     /// Whether the last renewal has failed here.
     has_failed: bool,
 }
@@ -238,6 +249,7 @@ impl Renewer {
         let value = self.stamp.to_value(&self.check.volume);
 
         let mut stamped = Vec::new();
+        let mut is_erased = false;
         for filesystem in &mut self.filesystems {
             let written = filesystem.open().and_then(|root| write(&root, &value));
             match &written {
@@ -246,6 +258,19 @@ impl Renewer {
                 Err(error) => log_unstamped(&filesystem.directory, error),
             }
             filesystem.has_failed = written.is_err();
+
+            if written.is_ok() {
+                filesystem.expected = Some(self.stamp);
+            } else if let Ok(found) = filesystem.open().and_then(|root| self.check.read(&root))
+                && found < filesystem.expected
+            {
+                filesystem.expected = None;
+                is_erased = true;
+            }
+        }
+
+        if is_erased && stamped.is_empty() {
+            return StampOutcome::Erased(self.stamp);
         }
         StampOutcome::Renewed(self.stamp, stamped)
     }

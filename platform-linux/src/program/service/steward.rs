@@ -162,10 +162,13 @@ fn stamp_filesystems(service: &Service) -> Result<(), String> {
     report(&Report::Stamp(outcome.clone()));
 
     match outcome {
-        StampOutcome::Stamped(stamp, directories) | StampOutcome::Renewed(stamp, directories) => check
-            .keep_renewing(stamp, directories, |renewal| report(&Report::Stamp(renewal)))
+        StampOutcome::Stamped(stamp, stamped) => check
+            .keep_renewing(stamp, &service.filesystems, &stamped, |renewal| {
+                report(&Report::Stamp(renewal))
+            })
             .map_err(|error| format!("cannot renew the stamp of the filesystems: {error}")),
         StampOutcome::Refused(why) => Err(why),
+        StampOutcome::Renewed(..) | StampOutcome::Erased(_) => unreachable!("a start renews nothing"),
     }
 }
 

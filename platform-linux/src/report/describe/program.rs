@@ -14,6 +14,11 @@ pub(super) fn describe_program(event: &RunnerEvent) -> Description {
             json!({ "pid": pid, "term": ballot.term.0 }),
             format!("process {pid}, term {}", ballot.term),
         ),
+        RunnerEvent::Stamp(StampOutcome::Erased(_)) => new_description(
+            "filesystems_stamped",
+            json!({ "directories": [] }),
+            "none, because the stamp was removed and cannot be written again",
+        ),
         RunnerEvent::Stamp(StampOutcome::Stamped(_, directories) | StampOutcome::Renewed(_, directories)) => {
             new_description(
                 "filesystems_stamped",
