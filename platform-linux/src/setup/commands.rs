@@ -3,25 +3,35 @@
 
 use std::ffi::OsString;
 
+use crate::untrusted::shell_line;
+
 /// A program that runs the rest of its arguments: its name, its options that take a value, and the number of its
 /// own operands.
 type Launcher = (&'static str, &'static [&'static str], usize);
 
-const LAUNCHERS: [Launcher; 19] = [
+const LAUNCHERS: [Launcher; 29] = [
     ("busybox", &[], 0),
+    ("chroot", &[], 1),
     ("chrt", &[], 1),
+    ("command", &[], 0),
     ("doas", &["-u", "-C"], 0),
+    ("dumb-init", &[], 0),
     ("env", &["-u", "--unset", "-C", "--chdir"], 0),
     ("exec", &["-a"], 0),
     ("flock", &["-w", "--wait", "--timeout", "-E"], 1),
+    ("gosu", &[], 1),
     ("ionice", &["-c", "--class", "-n", "--classdata"], 0),
+    ("logsave", &[], 1),
     ("nice", &["-n", "--adjustment"], 0),
     ("nohup", &[], 0),
+    ("nsenter", &["-t", "--target", "-S", "-G"], 0),
     ("runuser", &["-u", "--user", "-g", "--group", "-G"], 0),
     ("setpriv", &["--reuid", "--regid", "--groups"], 0),
     ("setsid", &[], 0),
     ("stdbuf", &["-i", "-o", "-e"], 0),
+    ("su-exec", &[], 1),
     ("sudo", &["-u", "--user", "-g", "--group", "-D", "--chdir"], 0),
+    ("systemd-cat", &["-t", "--identifier", "-p", "--priority"], 0),
     (
         "systemd-run",
         &[
@@ -39,12 +49,14 @@ const LAUNCHERS: [Launcher; 19] = [
     ("taskset", &[], 1),
     ("time", &["-f", "-o"], 0),
     ("timeout", &["-k", "--kill-after", "-s", "--signal"], 1),
+    ("tini", &["-p", "-e"], 0),
+    ("unshare", &["-R", "--root", "-w", "--wd", "-S", "-G"], 0),
     ("xargs", &["-n", "-I", "-P"], 0),
 ];
 
 /// Programs whose option `-c` takes a line for the shell.
-const SHELLS: [&str; 9] = [
-    "ash", "bash", "dash", "flock", "ksh", "runuser", "sh", "su", "zsh",
+const SHELLS: [&str; 10] = [
+    "ash", "bash", "dash", "flock", "ksh", "runuser", "sg", "sh", "su", "zsh",
 ];
 
 /// Words of the shell that a command follows.
@@ -152,6 +164,14 @@ pub(super) fn all<'a>(command: &[OsString], lines: impl IntoIterator<Item = &'a 
     for line in lines {
         calls.add_line(line, 0);
     }
+
+    // systemd runs the command of `systemd-run` for the caller.
+    let delegated: Vec<_> = (calls.found.iter())
+        .filter_map(|call| Some(launched_by(&call.name, &call.arguments)?.to_vec()))
+        .collect();
+    for command in delegated {
+        calls.add_command(&command, 0);
+    }
     calls.found
 }
 
@@ -185,9 +205,15 @@ impl Calls {
                 words = rest;
             } else if KEYWORDS.contains(&&**first) || first == "export" {
                 words = rest;
-            } else if let Some(line) = line_for_shell(name, rest) {
-                return self.add_line(line, depth);
-            } else if let Some(command) = launched_by(name, rest) {
+            } else if let Some(target) = redirection_target(first) {
+                words = rest.get(usize::from(target.is_empty())..).unwrap_or_default();
+            } else if first == "eval" {
+                return self.add_line(&rest.join(" "), depth);
+            } else if let Some((line, parameters)) = line_for_shell(name, rest) {
+                // The first parameter is the shell's `$0`.
+                let all_parameters = shell_line(parameters.get(1..).unwrap_or_default());
+                return self.add_line(&line.replacen("\"$@\"", &all_parameters, 1), depth);
+            } else if let Some(command) = child_of(name, rest) {
                 words = command;
             } else {
                 return self.found.push(Call {
@@ -209,7 +235,14 @@ fn assigned_variable(word: &str) -> Option<&str> {
     is_name.then_some(name)
 }
 
-fn line_for_shell<'a>(name: &str, arguments: &'a [String]) -> Option<&'a String> {
+/// The file of a word such as `2>log`. It is empty if the next word has it.
+fn redirection_target(word: &str) -> Option<&str> {
+    let operator = word.trim_start_matches(|sign: char| sign.is_ascii_digit());
+    Some(operator.strip_prefix(['<', '>'])?.trim_start_matches('>'))
+}
+
+/// The line that this program passes to a shell, and the words after it.
+fn line_for_shell<'a>(name: &str, arguments: &'a [String]) -> Option<(&'a str, &'a [String])> {
     let takes_line = |word: &String| match word.strip_prefix('-') {
         Some("S" | "-split-string") => name == "env",
         Some("-command") => SHELLS.contains(&name),
@@ -217,25 +250,36 @@ fn line_for_shell<'a>(name: &str, arguments: &'a [String]) -> Option<&'a String>
         None => false,
     };
 
-    // A launcher's options end where its command begins.
-    let own = arguments.len() - launched_by(name, arguments).map_or(0, <[_]>::len);
-    let is_launcher = name == "env" || arguments.iter().any(|word| word == "--");
-    let searched = if is_launcher { own } else { arguments.len() };
-    let option = arguments[..searched].iter().position(takes_line)?;
-    arguments[option + 1..].iter().find(|word| !word.starts_with('-'))
+    // A launcher's options end where its command begins. Without `-u`, `runuser` has none, and works like `su`.
+    let has_command = name != "runuser"
+        || arguments
+            .iter()
+            .any(|word| word == "-u" || word.starts_with("--user"));
+    let own = match launched_by(name, arguments) {
+        Some(command) if has_command => &arguments[..arguments.len() - command.len()],
+        _ => arguments,
+    };
+    if let Some(line) = own.iter().find_map(|word| word.strip_prefix("--split-string=")) {
+        return Some((line, &[]));
+    }
+
+    let option = own.iter().position(takes_line)?;
+    let line = option
+        + arguments[option..]
+            .iter()
+            .position(|word| !word.starts_with('-'))?;
+    Some((&arguments[line], &arguments[line + 1..]))
 }
 
-/// The command that this program runs as its own child, if it is a launcher.
+/// The command that this program runs, if it is a launcher.
 fn launched_by<'a>(name: &str, mut arguments: &'a [String]) -> Option<&'a [String]> {
     let &(_, valued, mut operands) = LAUNCHERS.iter().find(|launcher| launcher.0 == name)?;
-    // Without `--scope`, systemd starts the command.
-    let mut is_child = name != "systemd-run";
-
     while let [first, rest @ ..] = arguments {
         if valued.contains(&&**first) {
             arguments = rest.get(1..).unwrap_or_default();
+        } else if name == "command" && first.eq_ignore_ascii_case("-v") {
+            return None;
         } else if first.starts_with('-') {
-            is_child |= first == "--scope";
             arguments = rest;
         } else if operands > 0 {
             operands -= 1;
@@ -244,7 +288,16 @@ fn launched_by<'a>(name: &str, mut arguments: &'a [String]) -> Option<&'a [Strin
             break;
         }
     }
-    is_child.then_some(arguments)
+    Some(arguments)
+}
+
+/// The command that this program runs as its own child.
+fn child_of<'a>(name: &str, arguments: &'a [String]) -> Option<&'a [String]> {
+    let command = launched_by(name, arguments)?;
+    let own = &arguments[..arguments.len() - command.len()];
+
+    // Without `--scope`, systemd starts the command.
+    (name != "systemd-run" || own.iter().any(|word| word == "--scope")).then_some(command)
 }
 
 /// Splits a line at the shell's operators, except in quotes and comments. `shlex` knows only words.
@@ -260,6 +313,12 @@ fn split_commands(line: &str) -> Vec<String> {
             (None, '#') if command.is_empty() || command.ends_with(char::is_whitespace) => {
                 signs.find(|&next| next == '\n');
                 commands.push(std::mem::take(&mut command));
+            }
+            // Double quotes do not hide a command substitution.
+            (Some('"'), '(' | '`') if sign == '`' || command.ends_with('$') => {
+                let end = if sign == '`' { '`' } else { ')' };
+                let inner: String = signs.by_ref().take_while(|&next| next != end).collect();
+                commands.push(shell_line(&["sh", "-c", &inner]));
             }
             // As in `2>&1`.
             (None, '&') if command.ends_with(['<', '>']) => command.push(sign),
@@ -311,6 +370,20 @@ mod tests {
             ("env -S 'mount a'", "mount"),
             ("env app -S mount", "app"),
             ("systemd-run --scope -p A=1 app", "app"),
+            (
+                r#"sh -c 'out="$(a && e2fsck b)"; echo "`mount`"'"#,
+                "a e2fsck mount echo",
+            ),
+            ("logsave log nsenter -t 1 -m systemd-cat -t a e2fsck", "e2fsck"),
+            ("systemd-run --wait e2fsck a", "systemd-run e2fsck"),
+            ("sh -c 'command -v fsck; eval command mount'", "command mount"),
+            ("flock /run/a docker run -c 512 image sh -c app", "docker"),
+            ("runuser -u root docker run image sh -c app", "docker"),
+            ("runuser pg -c 'mount a'", "mount"),
+            ("sh -c '>log 2> errors docker run'", "docker"),
+            (r#"sh -c 'exec "$@"' sh docker run"#, "docker"),
+            ("env --split-string='tini -- docker run'", "docker"),
+            ("sg docker -c 'docker run'", "docker"),
             ("sh script mount", "sh"),
             ("sh -c", "sh"),
             ("sh -c 'a \"'", "a"),
