@@ -31,7 +31,8 @@ impl DiskWait {
 
     pub(super) fn in_preflight(options: &Options) -> Self {
         let text = format!(
-            "the startup checks have been waiting for {} s for the disk {}, a data disk or a fence agent. \
+            "the startup checks have been waiting for {} s for the disk {}, a data disk, a fence agent, LVM, \
+             multipathd or systemd. \
              `dmesg` shows whether a disk hangs",
             PREFLIGHT_TIME.as_secs(),
             options.device.display()

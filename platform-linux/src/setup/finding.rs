@@ -333,7 +333,7 @@ impl TopicFindings<'_> {
     pub(super) fn unanswered(&mut self, hazard: Hazard, question: impl Display, why: &str) {
         self.risk(
             format!("cannot determine {question}: {why}"),
-            format!("Make sure that this program runs, or accept the hazard {hazard}"),
+            format!("Make sure that the system tool in this error works, or accept the hazard {hazard}"),
         );
         self.identify_as(question);
         if let Some(last) = self.findings.0.last_mut() {

@@ -1,9 +1,11 @@
 //! Read-only access to the host's configuration files, devices and system tools, for the preflight
 //! checks. Paths resolve under a `Root`, so that tests can substitute a directory for `/`.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::fs::Access;
 
@@ -16,6 +18,14 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Timeout for a question whose answer a start does not need.
 const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// After a timeout, a program is not asked again for this long. Otherwise each disk would add its own timeout to a start.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+thread_local! {
+    /// When each program last exceeded this limit.
+    static TIMEOUTS: RefCell<BTreeMap<(PathBuf, Duration), Instant>> = RefCell::default();
+}
 
 /// The link of the kernel's first PID namespace, whose inode is fixed (`PROC_PID_INIT_INO`).
 const FIRST_PID_NAMESPACE: &str = "pid:[4026531836]";
@@ -134,7 +144,18 @@ impl Root {
     }
 
     fn query_within(&self, limit: Duration, name: &str, arguments: &[&str]) -> Result<CommandOutput, String> {
-        let mut command = Command::new(self.program(name).ok_or(format!("{name} is not installed"))?);
+        let program = self.program(name).ok_or(format!("{name} is not installed"))?;
+        let timeout = format!("{name} did not finish within {limit:?}");
+        let question = (program.clone(), limit);
+        if TIMEOUTS.with_borrow(|timeouts| {
+            timeouts
+                .get(&question)
+                .is_some_and(|at| at.elapsed() < RETRY_PAUSE)
+        }) {
+            return Err(timeout);
+        }
+
+        let mut command = Command::new(program);
         command.args(arguments).env("LC_ALL", "C");
         let output =
             child::run(command, "", limit).map_err(|error| format!("{name} cannot be run: {error}"))?;
@@ -144,7 +165,10 @@ impl Root {
                 String::from_utf8_lossy(&output.stdout).trim().to_owned(),
             )),
             Some(_) => Err(format!("{name} failed: {}", output.message())),
-            None => Err(format!("{name} did not finish within {limit:?}")),
+            None => {
+                TIMEOUTS.with_borrow_mut(|timeouts| timeouts.insert(question, Instant::now()));
+                Err(timeout)
+            }
         }
     }
 }
