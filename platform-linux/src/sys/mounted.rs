@@ -14,8 +14,8 @@ use super::mount_table::{Mount, MountTable, unescape};
 const ANONYMOUS_DEVICE_TYPES: [&str; 2] = ["btrfs", "bcachefs"];
 
 /// Filesystems that several hosts mount at once. FUSE is excluded, because any user can mount one that hangs.
-const SHARED: [&str; 10] = [
-    "9p", "ceph", "cifs", "gfs2", "lustre", "nfs", "nfs4", "ocfs2", "smb3", "virtiofs",
+const SHARED: [&str; 12] = [
+    "9p", "beegfs", "ceph", "cifs", "gfs2", "gpfs", "lustre", "nfs", "nfs4", "ocfs2", "smb3", "virtiofs",
 ];
 
 /// Filesystems that cannot write. Package managers such as snapd mount them at any time.

@@ -9,16 +9,9 @@ use crate::sys::inspect::{self, entries, name, text};
 /// These drivers restart a command's timer indefinitely, or have no timer.
 const UNBOUNDED: [&str; 4] = ["virtio_scsi", "storvsc_host", "storvsc", "rbd"];
 
-/// These drivers abort a command when it times out. A loop device is treated like an image file.
-const BOUNDED: [&str; 7] = [
-    "nvme",
-    "mpt2sas",
-    "mpt3sas",
-    "ahci",
-    "iscsi_tcp",
-    "scsi_debug",
-    "loop",
-];
+/// These drivers abort a command when it times out. A loop device is treated like an image file. `mpt3sas`
+/// does not count, because it waits a fixed 30 s for that abort.
+const BOUNDED: [&str; 5] = ["nvme", "ahci", "iscsi_tcp", "scsi_debug", "loop"];
 
 /// Adapters of these sysfs classes leave timeouts to the kernel's iSCSI or Fibre Channel transport.
 const BOUNDED_CLASSES: [&str; 2] = ["iscsi_host", "fc_host"];

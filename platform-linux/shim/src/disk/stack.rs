@@ -231,7 +231,7 @@ fn descend(
         waits.extend([transport(&device), scsi(&known), nvme(&known)].concat());
         stack.disks.push(Disk {
             name: device.name(),
-            volatile_cache: device.attribute_is("queue/write_cache", "write back"),
+            volatile_cache: has_volatile_cache(&device),
             timeouts: waits,
             driver: Driver::of(device.sysfs_dir()),
             paths: 1,
@@ -305,6 +305,14 @@ fn scsi(sysfs_dir: &Path) -> Vec<KernelTimeout> {
         .into_iter()
         .chain(timer(device.join("eh_timeout")))
         .collect()
+}
+
+/// Writing to `queue/write_cache` changes only the kernel's view. A SCSI disk's own report stays in `cache_type`.
+fn has_volatile_cache(disk: &BlockDevice) -> bool {
+    let mut reports = entries(&disk.sysfs_dir().join("device/scsi_disk"))
+        .filter_map(|entry| text(&entry.join("cache_type")));
+    disk.attribute_is("queue/write_cache", "write back")
+        || reports.any(|cache| cache.starts_with("write back"))
 }
 
 /// Transport timeouts: commands wait for a lost iSCSI session or Fibre Channel port to return, and for

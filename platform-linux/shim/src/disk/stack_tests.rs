@@ -288,13 +288,28 @@ fn native_nvme_multipath_uses_path_timeouts() {
 }
 
 #[test]
+fn write_cache_that_is_off_only_in_the_kernels_view_is_volatile() {
+    let sys = Sys::new();
+    let disk = sys.scsi("host2/target/lun", "sda");
+    sys.write("host2/target/lun/block/sda/queue/write_cache", "write through");
+    for (report, is_volatile) in [("write through", false), ("write back, no read (daft)", true)] {
+        sys.write("host2/target/lun/scsi_disk/2:0:0:0/cache_type", report);
+        assert_eq!(
+            Stack::read_with(&disk, &nothing).disks[0].volatile_cache,
+            is_volatile
+        );
+    }
+}
+
+#[test]
 fn only_drivers_with_known_timeouts_are_trusted() {
     for (driver, class, is_endless, is_unknown) in [
         ("virtio_scsi", "power", true, false),
         ("storvsc_host", "fc_host", true, false),
         ("megaraid_sas", "power", false, true),
         ("lpfc", "fc_host", false, false),
-        ("mpt3sas", "power", false, false),
+        ("ahci", "power", false, false),
+        ("mpt3sas", "power", false, true),
     ] {
         let sys = Sys::new();
         sys.write("host2/scsi_host/host2/proc_name", driver);

@@ -77,7 +77,7 @@ impl Location {
             match self.mounts.last() {
                 // A missing device node says nothing about its disk.
                 Some(mount) if mount.path == Path::new("/dev") && !self.path.exists() => return None,
-                Some(mount) if ["tmpfs", "ramfs", "devtmpfs"].contains(&&*mount.kind) => {
+                Some(mount) if ["tmpfs", "ramfs", "rootfs", "devtmpfs"].contains(&&*mount.kind) => {
                     return Some(mount.kind.clone());
                 }
                 mount => &mount?.source,

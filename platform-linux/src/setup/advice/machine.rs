@@ -127,7 +127,11 @@ pub(super) fn hypervisor(root: &Root) -> Option<String> {
         .text("/proc/cpuinfo")
         .split_whitespace()
         .any(|flag| flag == "hypervisor");
-    has_flag.then(|| "unknown kind".to_owned())
+    // Only x86 has that flag.
+    let is_guest = has_flag
+        || root.has("/proc/device-tree/hypervisor")
+        || root.text("/sys/class/dmi/id/sys_vendor") == "QEMU";
+    is_guest.then(|| "unknown kind".to_owned())
 }
 
 pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
