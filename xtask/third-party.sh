@@ -7,7 +7,8 @@ echo "$tree" | sed 's/ (\*)$//; /^ostrakon-/d; s/ v/-/' | sort -u | while IFS='|
     printf '== %s\n%s\n%s\n\n' "$crate" "$licence" "$source"
     found=$(ls -d "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$crate" | head -n 1)
     [ -n "$found" ] || { echo "the source of $crate was not found: run cargo fetch" >&2; exit 1; }
-    find "$found" -maxdepth 1 -type f \( -iname 'licen[cs]e*' -o -iname 'copy*' -o -iname 'notice*' \) | sort | xargs -r cat
+    find "$found" -maxdepth 1 -type f \( -iname '*licen[cs]e*' -o -iname 'copy*' -o -iname 'notice*' \) | sort | xargs -r cat
+    [ ! -d "$found/LICENSES" ] || cat "$found"/LICENSES/*
     echo
 done
 sysroot=$(rustc --print sysroot)
@@ -17,7 +18,7 @@ builtins=$sysroot/lib/rustlib/src/rust/library/compiler-builtins/LICENSE.txt
 [ ! -f "$builtins" ] || cat "$builtins"
 library=$sysroot/share/doc/rust/COPYRIGHT-library.html
 if [ -f "$library" ]; then
-    sed 's/<[^>]*>//g' "$library" | grep -v '^ *$'
+    sed -E "s/<[^>]*>//g; s/&(#34|quot);/\"/g; s/&#(39|x27);/'/g; s/&(#60|lt);/</g; s/&(#62|gt);/>/g; s/&(#38|amp);/\\&/g" "$library" | grep -v '^ *$'
 else
     echo "== Rust's standard library: MIT OR Apache-2.0, https://github.com/rust-lang/rust"
 fi

@@ -10,8 +10,12 @@ int32_t ostrakon_sim_main(void) {
 }
 
 uint8_t hal_slot(void) { return ostrakon_sim_slot() == 1 ? 'A' : 'B'; }
-int hal_reset_slot(uint8_t victim) { return ostrakon_sim_reset_peer(); }
 void hal_reset(void) { ostrakon_sim_restart(); }
+
+int hal_reset_slot(uint8_t victim) {
+    if (victim == hal_slot()) ostrakon_sim_fail("the fence resets its own board");
+    return ostrakon_sim_reset_peer();
+}
 
 int hal_set_active(int is_active) {
     ostrakon_sim_set_output(is_active);

@@ -39,6 +39,10 @@ fn main() -> ExitCode {
         let _ = writeln!(io::stderr(), "error: {message}");
     }));
 
+    if let Some(cut) = std::env::var_os("OSTRAKON_CUT") {
+        eprintln!("note: OSTRAKON_CUT is set, so power-cuts runs only the cut {cut:?}");
+    }
+
     for scenario in options.scenarios() {
         let run_all = || {
             for seed in options.seeds() {

@@ -21,9 +21,9 @@ pub(crate) struct Options {
     /// The firmware, as a shared object that defines ostrakon_sim_main
     pub(crate) firmware: PathBuf,
 
-    /// Run only this scenario
+    /// Run only this scenario. Can be repeated
     #[arg(long, value_name = "NAME")]
-    scenario: Option<Scenario>,
+    scenario: Vec<Scenario>,
 
     /// The first seed. A seed determines the whole run
     #[arg(long, value_name = "N", default_value_t = 1)]
@@ -60,17 +60,17 @@ pub(crate) struct Options {
     #[arg(long, help_heading = "Hardware")]
     write_cache: bool,
 
-    /// Let a write to the card land up to this long after its board's reset. Your fence must then return DONE
+    /// Let a write to the card land up to this long after its board's reset
     #[arg(long, value_name = "MS", default_value_t = 0, help_heading = "Hardware")]
     late_write_max: u32,
 }
 
 impl Options {
     pub(crate) fn scenarios(&self) -> Vec<Scenario> {
-        match self.scenario {
-            Some(scenario) => vec![scenario],
-            None => Scenario::value_variants().to_vec(),
+        if self.scenario.is_empty() {
+            return Scenario::value_variants().to_vec();
         }
+        self.scenario.clone()
     }
 
     pub(crate) fn seeds(&self) -> impl Iterator<Item = u32> {
@@ -94,8 +94,8 @@ impl Options {
             .map(|word| word.to_string_lossy().into_owned())
             .collect();
 
-        // The last value of an option counts.
-        if self.scenario.is_none() {
+        // Chosen scenarios stay, and those before the failed one pass again. Of the other options, the last value counts.
+        if self.scenario.is_empty() {
             words.extend(["--scenario".to_owned(), scenario.to_string()]);
         }
         if self.runs > 1 {

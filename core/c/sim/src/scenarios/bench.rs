@@ -81,6 +81,20 @@ impl<'a> Bench<'a> {
         slot
     }
 
+    /// Runs a pair without faults for `time` from when a board works. That board must keep working, and is returned.
+    pub(super) fn settle(&self, pair: &mut Pair, time: Duration) -> Slot {
+        let active = self.await_work(pair);
+        pair.run_for(time, |pair| pair.working() != Some(active));
+
+        if pair.working() != Some(active) {
+            pair.fail(&format!(
+                "board {active:?} has stopped working, although no fault was injected.\nThe timeline shows whether it \
+                 has restarted, or returned an error."
+            ));
+        }
+        active
+    }
+
     /// Runs for `time` from when a board works, and checks each pause in the work. Returns who works at the end.
     pub(super) fn keep_working(&self, pair: &mut Pair, time: Duration) -> Slot {
         self.await_work(pair);

@@ -60,7 +60,7 @@ impl Scenario {
 }
 
 fn hang(bench: &Bench<'_>, pair: &mut Pair) {
-    let first = bench.keep_working(pair, SETTLING_TIME);
+    let first = bench.settle(pair, SETTLING_TIME);
     pair.hang(first);
     let second = bench.keep_working(pair, SETTLING_TIME);
 

@@ -36,6 +36,26 @@ fn fence_that_does_not_reset_the_peer() {
 }
 
 #[test]
+fn fence_that_resets_its_own_board() {
+    let firmware = guide_with(
+        "hal_reset_slot(request->fence_param[0])",
+        "hal_reset_slot(hal_slot())",
+    );
+    assert_contains(&firmware.fails(""), &["the fence resets its own board"]);
+}
+
+#[test]
+fn board_that_restarts_after_each_takeover() {
+    let firmware = guide_with(
+        "    ostrakon_sim_set_output(is_active);",
+        "    static int calls;\n    if (is_active && ++calls > 2) ostrakon_sim_restart();\n    \
+         ostrakon_sim_set_output(is_active);",
+    );
+    let report = firmware.fails("--scenario hang --scenario cable");
+    assert_contains(&report, &["hang: FAILED", "although no fault was injected"]);
+}
+
+#[test]
 fn fence_that_ignores_its_failure() {
     let firmware = guide_with(
         "return ostrakon_sim_reset_peer();",
