@@ -182,7 +182,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// For the Linux platform: this voter still rings the doorbell for the leader that the superblock names, but does
     /// not challenge it before `until`.
     #[doc(hidden)]
-    pub const fn presume_leader_alive(&mut self, until: Instant) {
+    pub fn presume_leader_alive(&mut self, until: Instant) {
         if let Some(election) = &mut self.election {
             election.presume_leader_alive(until);
         }
