@@ -219,17 +219,19 @@ impl Report<'_> {
             }
         }
 
-        // The operator knows this host's settings, but not what the fence devices and the leader have answered.
+        // The operator knows this host's settings, but not what the fence devices, the leader and systemd have answered.
         let (answers, others): (Vec<_>, Vec<_>) = (self.findings.iter())
             .filter(|finding| finding.level == Level::Good)
-            .partition(|finding| matches!(finding.topic, Topic::FenceStatus | Topic::SharedDisk));
+            .partition(|finding| {
+                matches!(
+                    finding.topic,
+                    Topic::FenceStatus | Topic::SharedDisk | Topic::Copy | Topic::Unit
+                )
+            });
         for answer in answers {
             text += &format!("good     {}\n", printable(self.message(answer)));
         }
-        text += &format!(
-            "good     other checks passed: {} (--json lists them)\n",
-            others.len()
-        );
+        text += &format!("good     {} more findings, which --json lists\n", others.len());
         text.extend(self.plan().map(|plan| format!("\n{plan}\n")));
 
         text += "\nOnly you can confirm:";

@@ -469,7 +469,7 @@ fn store_client_creates_no_lock_file() {
     let _holder = site.lock("name", "echo > held; exec sleep 1000");
     site.lines_of("held", 1);
     let volumes = fs::read_dir(site.fixture.image().with_file_name("ostrakon")).unwrap();
-    let files = volumes.flat_map(|volume| fs::read_dir(volume.unwrap().path()).unwrap());
+    let files = volumes.flat_map(|volume| fs::read_dir(volume.unwrap().path()).into_iter().flatten());
     let locks = files.filter(|file| file.as_ref().unwrap().path().extension() == Some("lock".as_ref()));
     assert_eq!(locks.count(), 1, "the leader's");
 }

@@ -211,7 +211,7 @@ async fn check_names_a_connected_user_whom_a_restart_would_refuse() {
     });
 
     enable(&stranger).await;
-    let report = check(&fixture, &gateway, &[]);
+    let report = check(&fixture, &gateway, &["--json"]);
     assert!(
         report.contains("gateway is installed") && !report.contains("54321"),
         "{report}"
