@@ -79,10 +79,13 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
             let danger = format!("the share {path} is soft-mounted, so writes may outlive the service");
             (danger, "mount it with `hard`")
         };
-        if read_only(options).includes(share) {
+        // Hooks have the host's view, and the program can write to an automount before that becomes read-only.
+        let is_automount =
+            (table.iter()).any(|mount| mount.kind == "autofs" && share.path.starts_with(&mount.path));
+        if read_only(options).includes(share) && options.on_deposed.is_none() && !is_automount {
             about.warn(
                 format!("the service sees {path} as read-only, because {danger}"),
-                format!("If the service or one of its hooks writes there, {remedy}"),
+                format!("If the service must write there, {remedy}"),
             );
         } else {
             about.hazard(

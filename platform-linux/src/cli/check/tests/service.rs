@@ -136,6 +136,10 @@ fn program_with_namespaces_starts_beside_an_unsafe_share() {
         "warning shares: as read-only",
         &format!("--accept-hazard network-share {SERVICE}"),
     );
+
+    host.expect(true, "hazard network-share: is soft", &format!("{HOOKS} -- true"));
+    host.sh("echo '99 1 0:99 / / rw - autofs systemd-1 rw' >>proc/self/mountinfo");
+    host.expect(true, "hazard network-share: is soft", SERVICE);
 }
 
 #[test]
