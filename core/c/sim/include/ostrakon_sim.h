@@ -2,7 +2,7 @@
  *
  * Build the firmware for the host as a shared object, with these calls in place of your drivers. Do not link
  * the ostrakon library: the program supplies it. Each boot of each board loads a fresh copy of the shared
- * object, so its statics start anew. Nothing frees its heap.
+ * object, so its statics start again. Nothing frees its heap.
  *
  * A call with a `context` ignores it, and has the signature of the callback that its comment names.
  * Only ostrakon_sim_main and its callees may call, not a static's constructor or another thread.

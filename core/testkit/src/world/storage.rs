@@ -55,7 +55,7 @@ pub enum MediumFault {
 pub enum BadBlock {
     /// Reads fail until the block is written.
     Unreadable,
-    /// Writes fail for good, and the block keeps its content.
+    /// Writes fail permanently, and the block keeps its content.
     Unwritable,
 }
 

@@ -16,7 +16,7 @@ pub(crate) use bench::Bench;
 const SETTLING_TIME: Duration = Duration::from_secs(15);
 /// Long enough for each default timeout of a pair to expire.
 const FAULT_TIME: Duration = Duration::from_secs(30);
-/// How long the power cuts go on after a takeover, to include the new leader's first writes.
+/// How long the power cuts continue after a takeover, to include the new leader's first writes.
 const FIRST_WORK_TIME: Duration = Duration::from_secs(1);
 
 /// The quick ones come first.

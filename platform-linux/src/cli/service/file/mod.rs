@@ -351,24 +351,26 @@ fn is_open_directory(directory: &Path) -> std::io::Result<bool> {
     Ok(is_open_to_others(&found) && found.mode() & STICKY == 0 && !is_read_only)
 }
 
+/// The error for a configuration at `path`, if others can write to `open`.
+fn refusal(path: &Path, what: &str, open: &Path) -> String {
+    let open = shell_word(open);
+    format!(
+        "{}: another user can change {what}, and could use it to run any command. Run \
+         `chown root {open}; chmod go-w {open}`",
+        path.display()
+    )
+}
+
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, String> {
     let named = |error| format!("{}: {error}", path.display());
-    let refusal = |what: &str, open: &Path| {
-        let open = shell_word(open);
-        format!(
-            "{}: another user can change {what}, and could use it to run any command. Run \
-             `chown root {open}; chmod go-w {open}`",
-            path.display()
-        )
-    };
 
     let found = fs::metadata(path).map_err(named)?;
     let directory = std::path::absolute(path).map_err(named)?.with_file_name("");
     if is_open_to_others(&found) {
-        return Err(refusal("this file", path));
+        return Err(refusal(path, "this file", path));
     }
     if is_open_directory(&directory).map_err(named)? {
-        return Err(refusal("its directory", &directory));
+        return Err(refusal(path, "its directory", &directory));
     }
     if found.len() > FILE_BYTES_MAX {
         return Err(format!(

@@ -321,7 +321,7 @@ impl Health<'_> {
                 if view.hosts.iter().all(|other| other.addr() != Some(addr)) {
                     lines.push(format!(
                         "the host at {addr} has not returned since {name} fenced it. Power it on, or restart \
-                         ostrakon there. If it is gone for good, {removal}"
+                         ostrakon there. If it is permanently gone, {removal}"
                     ));
                 }
             }
