@@ -82,7 +82,8 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
         // Hooks have the host's view, and the program can write to an automount before that becomes read-only.
         let is_automount =
             (table.iter()).any(|mount| mount.kind == "autofs" && share.path.starts_with(&mount.path));
-        if read_only(options).includes(share) && options.on_deposed.is_none() && !is_automount {
+        let has_hooks = options.on_elected.is_some() || options.on_deposed.is_some();
+        if read_only(options).includes(share) && !has_hooks && !is_automount {
             about.warn(
                 format!("the service sees {path} as read-only, because {danger}"),
                 format!("If the service must write there, {remedy}"),
