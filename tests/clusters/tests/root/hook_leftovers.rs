@@ -413,20 +413,27 @@ fn clean_stop_waits_for_failed_write_after_disk_error() {
     for (sectors, error, age_s, waits) in [
         (8, "true", 0, false),
         (8, DISK_ERROR, 0, true),
-        (8, DISK_ERROR, 5, false),
+        (8, DISK_ERROR, 32, false),
         (0, DISK_ERROR, 0, false),
     ] {
         let Some(host) = Host::new("a failed write") else {
             return;
         };
         let program = format!("{error}; sleep {age_s}; kill $$");
+        // A needless wait must stand out from the flushes of a busy machine, which take seconds.
+        let timeout_ms: u64 = if waits { 4_000 } else { 30_000 };
         let mut run = host.command(&scsi_disk(sectors), "run");
+        run.args(["--io-timeout-ms", &timeout_ms.to_string()]);
         run.args(["--on-exit", "leave", "--", "sh", "-c", &program]);
         let mut run = Node::start_run(run);
         let [started, gone] =
             ["program_started", "program_gone"].map(|event| run.wait(event)["at_ms"].as_u64().unwrap());
         let took_ms = gone - started;
-        assert_eq!(took_ms > age_s * 1_000 + 3_500, waits, "{program}: {took_ms} ms");
+        assert_eq!(
+            took_ms > age_s * 1_000 + timeout_ms - 500,
+            waits,
+            "{program}: {took_ms} ms"
+        );
     }
 }
 
