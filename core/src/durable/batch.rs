@@ -13,7 +13,7 @@ use super::storage::Origin;
 use super::wire::PROBE;
 use super::{Application, Buffer, Error, FenceStage, FencedClient, Label, Problem, Request, Spec};
 use crate::format::ids::Rid;
-use crate::platform::time::Instant;
+use crate::platform::time::{Duration, Instant};
 use crate::safety;
 
 pub(super) struct Batch<'a> {
@@ -35,6 +35,19 @@ fn copy_state<'a>(image: &Image<'_>, memory: &'a mut [u8]) -> Buffer<'a> {
 }
 
 impl Batch<'_> {
+    /// Extends this leader's first wait to the write times of the loaded image's confirmed clients.
+    pub(super) fn await_loaded_clients(&mut self, origin: Origin) {
+        let Origin::Copy { label, .. } = origin else {
+            return;
+        };
+
+        let view = View {
+            has_table: label.is_fenced(),
+            ..self.image.view()
+        };
+        self.deadlines.extend_first_drain(view.drain_time());
+    }
+
     /// Whether [`adopt`](Self::adopt) frees what ended clients held, so that their last writes must land first. An
     /// import drops the replaced state's clients, and a build with a smaller table has no space for them.
     pub(super) fn frees_on_adoption(&self, origin: Origin) -> bool {
@@ -136,8 +149,10 @@ impl Batch<'_> {
             None | Some((_, FenceStage::Confirmed)) => {}
             Some((index, _)) => {
                 let index = self.move_entry_to_end(index);
-                self.deadlines.note_confirmation(now, index);
                 self.set_stage(index, client, FenceStage::Confirmed);
+                let entry = self.image.view().fenced_clients().nth(index.into());
+                let write_time = entry.map_or(Duration::ZERO, |entry| entry.write_time);
+                self.deadlines.note_confirmation(now, index, write_time);
             }
         }
         Ok(())
@@ -209,12 +224,12 @@ impl Batch<'_> {
             return Ok(());
         };
 
-        if entry.stage != FenceStage::Registered as u8 {
+        if entry.stage() != FenceStage::Registered as u8 {
             slot.set(SlotState::COMMITTING, 0, &[]);
             // Even without a change, the commit proves that this leader's table is current.
             self.note_change();
             // A client cannot know whether a write that has failed will still land.
-            let is_drained = entry.stage == RELEASED && !safety::waits_after_close();
+            let is_drained = entry.stage() == RELEASED && !safety::waits_after_close();
             return self.confirm(now, Rid::new(entry.client.get()).unwrap_or(sender), is_drained);
         }
 
@@ -299,7 +314,7 @@ impl Batch<'_> {
 pub(super) fn is_confirmation(slot: &Slot) -> bool {
     slot.flags & Slot::FOR_TABLE != 0
         && Entry::ref_from_bytes(slot.message())
-            .is_ok_and(|entry| entry.stage != FenceStage::Registered as u8)
+            .is_ok_and(|entry| entry.stage() != FenceStage::Registered as u8)
 }
 
 fn refuse(slot: &mut Slot, error: Error) {

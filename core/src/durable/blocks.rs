@@ -4,6 +4,7 @@
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use super::image::View;
 use super::spec::RawLabel;
 use super::{Label, wire};
 use crate::bounds::BLOCK_BYTES;
@@ -15,6 +16,9 @@ use crate::server::stream::{Site, Transfer};
 /// Not the magic of ostrakon's own blocks, so that tools treat the area as an application's data.
 const MAGIC: [u8; 4] = *b"OSAP";
 const FORMAT: u16 = 1;
+
+/// Only for an image in which a fenced client has a write time. A leader that would not wait for it hands over.
+const FORMAT_WITH_WRITE_TIMES: u16 = 2;
 
 /// The copies alternate in stripes, so that they lie apart, and no position depends on a limit.
 const STRIPE_BLOCKS: usize = 32;
@@ -79,18 +83,28 @@ pub(super) const fn area_blocks(image_bytes: usize) -> u64 {
     position(1, image_bytes.div_ceil(PAYLOAD_BYTES)) + 1
 }
 
+/// The format of an image's blocks.
+pub(super) fn format_of(image: View<'_>) -> u16 {
+    if image.has_write_times() {
+        FORMAT_WITH_WRITE_TIMES
+    } else {
+        FORMAT
+    }
+}
+
+/// `part` is the format, the commit and a part of the image, or `None` for a label block.
 pub(super) fn encode(
     block: &mut [u8],
     site: &Site,
     at: u64,
     label: RawLabel,
-    commit: Commit,
-    payload: &[u8],
+    part: Option<(u16, Commit, &[u8])>,
 ) {
+    let (format, commit, payload) = part.unwrap_or((FORMAT, Commit::default(), &[]));
     let header = Header {
         crc: U32::ZERO,
         magic: MAGIC,
-        format: FORMAT.into(),
+        format: format.into(),
         reserved: [0; _],
         volume: site.volume.0,
         block: Transfer::locate(site.first, at).0.into(),
@@ -120,7 +134,7 @@ pub(super) fn decode(block: &[u8], at: BlockNo, volume: VolumeId, checksum: Chec
         Content::Corrupt
     } else if header.volume != volume.0 {
         Content::OtherVolume
-    } else if header.format.get() != FORMAT || header.reserved != [0; 6] {
+    } else if !matches!(header.format.get(), FORMAT | FORMAT_WITH_WRITE_TIMES) || header.reserved != [0; 6] {
         Content::NewerFormat
     } else {
         Content::Intact(header.label, header.commit, payload)

@@ -10,6 +10,7 @@ use super::fenced::Entry;
 use super::wire::{self, MARKER, PROBE, RequestHead, ResponseHead, TABLE_MARKER};
 use super::{Error, MESSAGE_BYTES_MAX, Problem, Spec};
 use crate::format::ids::{BootId, HostId, Rid};
+use crate::platform::time::Duration;
 use crate::server::stream::{BadFrame, Caller, FrameBuffer};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -80,7 +81,24 @@ impl Client {
     /// # Errors
     /// [`Error::Busy`], or [`Error::WrongApplication`] if the `Spec` has no fenced clients.
     pub fn register(&mut self, address: IpAddr, host: HostId, boot: BootId) -> Result<(), Error> {
-        self.queue(TABLE_MARKER, Entry::registration(address, host, boot).as_bytes())
+        self.register_with_write_time(address, host, boot, Duration::ZERO)
+    }
+
+    /// Like [`register`](Self::register), for the Linux platform, which knows how long a write to the client's own
+    /// disks can take to land. Every leader waits that long before a reclaim.
+    ///
+    /// # Errors
+    /// Also [`Error::NotFenceable`] for a time above 31 hours.
+    #[doc(hidden)]
+    pub fn register_with_write_time(
+        &mut self,
+        address: IpAddr,
+        host: HostId,
+        boot: BootId,
+        write_time: Duration,
+    ) -> Result<(), Error> {
+        let entry = Entry::registration(address, host, boot, write_time).ok_or(Error::NotFenceable)?;
+        self.queue(TABLE_MARKER, entry.as_bytes())
     }
 
     /// Queues a fenced client's promise that it issues no more writes. The leader responds at once, and frees

@@ -11,6 +11,7 @@ use crate::server::stream::Timeouts;
 #[derive(Clone, Debug)]
 pub(super) struct Deadlines {
     timeouts: Timeouts,
+    started_at: Instant,
     /// Until then, a missing client is reclaimed only if this leader has seen why it is gone. A stopping
     /// leader may have deleted its record before its recovery time had passed.
     pub(super) hold_until: Instant,
@@ -40,6 +41,7 @@ impl Deadlines {
             silence_max: Duration::ZERO,
             write_time_max: Duration(u64::MAX),
         },
+        started_at: Instant(0),
         hold_until: Instant::NEVER,
         evicts_early: false,
         evicts_from_full_table: false,
@@ -55,6 +57,7 @@ impl Deadlines {
     pub(super) fn new(now: Instant, timeouts: Timeouts) -> Self {
         Self {
             timeouts,
+            started_at: now,
             hold_until: now + timeouts.recovery_time,
             evicts_early: false,
             evicts_from_full_table: false,
@@ -108,8 +111,14 @@ impl Deadlines {
         self.drain = Wait::for_all(count, self.drain.until);
     }
 
-    pub(super) fn note_confirmation(&mut self, now: Instant, index: u16) {
-        self.drain.begin(index, now + self.timeouts.write_time_max);
+    pub(super) fn extend_first_drain(&mut self, write_time: Duration) {
+        self.drain.until = self.drain.until.max(self.started_at + write_time);
+    }
+
+    /// `write_time` is the one that the client has stated.
+    pub(super) fn note_confirmation(&mut self, now: Instant, index: u16, write_time: Duration) {
+        let time = write_time.max(self.timeouts.write_time_max);
+        self.drain.begin(index, now + time);
     }
 
     pub(super) fn note_unmount(&mut self, now: Instant, index: u16) {

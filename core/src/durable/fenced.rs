@@ -10,11 +10,25 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 
 use crate::format::LogEntry;
 use crate::format::ids::{BootId, HostId, Rid};
+use crate::platform::time::Duration;
 
 pub(super) const ENTRY_BYTES: usize = size_of::<Entry>();
 
 /// Only in a request: the client promises that it issues no more writes.
 pub(super) const RELEASED: u8 = 3;
+
+/// The low bits of an entry's last byte are its stage, and the others the *step* of its write time.
+const STAGE_BITS: u32 = 2;
+const STAGE_MASK: u8 = (1 << STAGE_BITS) - 1;
+
+/// The write time of this step. It doubles in four steps, from 2.5 s to more than a day. Step 0 has none.
+const fn write_time_of(step: u8) -> Duration {
+    if step == 0 {
+        return Duration::ZERO;
+    }
+    let halves = (4 + step as u64 % 4) << (step / 4);
+    Duration::from_millis(500 * halves)
+}
 
 /// How far a fenced client is from losing its resources.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,6 +56,9 @@ pub struct FencedClient {
     pub boot: BootId,
     /// Its stage.
     pub stage: FenceStage,
+    /// How long a write to its own disks can take to land, rounded up. Zero if it has stated no time. A leader
+    /// waits at least for its own [`write_time_max`](crate::Config::write_time_max).
+    pub write_time: Duration,
     /// Whether to fence it now. This is false unless the leader hears another voter, so that a leader which
     /// has lost its own network does not power off its clients. It is also false for one recovery time after
     /// a gap in that contact, and after a change of leader.
@@ -57,26 +74,35 @@ pub(super) struct Entry {
     host: U64,
     boot: [u8; 16],
     address: [u8; 16],
-    pub(super) stage: u8,
+    stage_and_step: u8,
 }
 
 impl Entry {
-    pub(super) fn registration(address: IpAddr, host: HostId, boot: BootId) -> Self {
+    /// `None` if `write_time` exceeds the last step.
+    pub(super) fn registration(
+        address: IpAddr,
+        host: HostId,
+        boot: BootId,
+        write_time: Duration,
+    ) -> Option<Self> {
+        let step = (0..=u8::MAX >> STAGE_BITS).find(|&step| write_time_of(step) >= write_time)?;
         let address = match address {
             IpAddr::V4(address) => address.to_ipv6_mapped(),
             IpAddr::V6(address) => address,
         };
-        Self {
+
+        Some(Self {
+            client: U64::ZERO,
             host: host.0.into(),
             boot: boot.0,
             address: address.octets(),
-            ..Self::new_zeroed()
-        }
+            stage_and_step: step << STAGE_BITS,
+        })
     }
 
     pub(super) fn confirmation(client: Rid) -> Self {
         Self {
-            stage: FenceStage::Confirmed as u8,
+            stage_and_step: FenceStage::Confirmed as u8,
             ..Self::release(Some(client))
         }
     }
@@ -84,9 +110,18 @@ impl Entry {
     pub(super) fn release(client: Option<Rid>) -> Self {
         Self {
             client: client.map_or(0, Rid::value).into(),
-            stage: RELEASED,
+            stage_and_step: RELEASED,
             ..Self::new_zeroed()
         }
+    }
+
+    /// A [`FenceStage`], or [`RELEASED`].
+    pub(super) const fn stage(&self) -> u8 {
+        self.stage_and_step & STAGE_MASK
+    }
+
+    pub(super) const fn set_stage(&mut self, stage: FenceStage) {
+        self.stage_and_step = (self.stage_and_step & !STAGE_MASK) | stage as u8;
     }
 
     /// `None` if this is no valid entry of the table.
@@ -101,7 +136,8 @@ impl Entry {
             address: Ipv6Addr::from(self.address).to_canonical(),
             host: HostId(self.host.get()),
             boot: BootId(self.boot),
-            stage: *STAGES.get(usize::from(self.stage))?,
+            stage: *STAGES.get(usize::from(self.stage()))?,
+            write_time: write_time_of(self.stage_and_step >> STAGE_BITS),
             is_fence_due: false,
         })
     }

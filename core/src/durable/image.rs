@@ -11,6 +11,7 @@ use super::error::decode_result;
 use super::fenced::{ENTRY_BYTES, Entry};
 use super::{FenceStage, FencedClient, Problem, Spec, wire};
 use crate::format::ids::Rid;
+use crate::platform::time::Duration;
 
 /// The size of the length field that begins an image. A new volume's image is just this many zeros.
 pub(super) const EMPTY_BYTES: usize = size_of::<U32>();
@@ -99,6 +100,20 @@ impl<'a> View<'a> {
         let mut entries = (0..).zip(self.fenced_clients());
         let (index, client) = entries.find(|(_, client)| client.stage == FenceStage::Confirmed)?;
         Some((index, client.rid))
+    }
+
+    /// The longest write time that a confirmed client has stated.
+    pub(super) fn drain_time(self) -> Duration {
+        self.fenced_clients()
+            .filter(|client| client.stage == FenceStage::Confirmed)
+            .map(|client| client.write_time)
+            .fold(Duration::ZERO, Ord::max)
+    }
+
+    /// Whether an entry has a write time, which takes the second format.
+    pub(super) fn has_write_times(self) -> bool {
+        self.fenced_clients()
+            .any(|client| client.write_time != Duration::ZERO)
     }
 
     fn state_start(self) -> usize {
@@ -217,7 +232,9 @@ impl Image<'_> {
     }
 
     pub(super) fn set_stage(&mut self, index: u16, stage: FenceStage) {
-        self.memory[entry_start(index) + core::mem::offset_of!(Entry, stage)] = stage as u8;
+        if let Ok((entry, _)) = Entry::mut_from_prefix(&mut self.memory[entry_start(index)..]) {
+            entry.set_stage(stage);
+        }
     }
 
     fn set_entry_count(&mut self, count: u16) {

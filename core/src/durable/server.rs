@@ -322,7 +322,7 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
         let mut refusal = (head.label != spec.label).then_some(Error::WrongApplication);
         if head.marker == TABLE_MARKER {
             flags |= Slot::FOR_TABLE;
-            let stage = Entry::ref_from_bytes(body).map_err(|_| BadFrame)?.stage;
+            let stage = Entry::ref_from_bytes(body).map_err(|_| BadFrame)?.stage();
             if !spec.label.is_fenced() {
                 refusal = Some(Error::WrongApplication);
             } else if stage == FenceStage::Confirmed as u8 || stage == RELEASED {
@@ -435,8 +435,13 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
             return;
         };
 
+        let loaded = storage.handle_disk(batch.spec, &mut batch.image, outcome);
+        if let Ok(Some(origin)) = loaded {
+            batch.await_loaded_clients(origin);
+        }
+
         let drained_at = batch.deadlines.drain.until;
-        let result = match storage.handle_disk(batch.spec, &mut batch.image, outcome) {
+        let result = match loaded {
             Ok(None) => return,
             // The wait precedes the first commit, after which no leader would know of those clients.
             Ok(Some(origin))

@@ -156,9 +156,14 @@ impl Storage {
         let transfer = self.transfer()?;
         self.is_outstanding = true;
 
-        let (commit, payload): (Commit, &[u8]) = match self.step {
-            Step::Write { index, .. } => (self.commit, &image.view().bytes[self.span(index)]),
-            Step::WriteLabel { .. } => (Commit::default(), &[]),
+        let view = image.view();
+        let part = match self.step {
+            Step::Write { index, .. } => Some((
+                blocks::format_of(view),
+                self.commit,
+                &view.bytes[self.span(index)],
+            )),
+            Step::WriteLabel { .. } => None,
             _ => return Some(transfer),
         };
         blocks::encode(
@@ -166,8 +171,7 @@ impl Storage {
             &self.site,
             transfer.first,
             spec.label,
-            commit,
-            payload,
+            part,
         );
         Some(transfer)
     }

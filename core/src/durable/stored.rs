@@ -101,18 +101,18 @@ impl<M: AsRef<[u8]>> Stored<M> {
         };
 
         let mut block = [0; BLOCK_BYTES];
-        let mut write_block = |at: u64, commit: Commit, payload: &[u8]| {
-            blocks::encode(&mut block, site, at, self.label.0, commit, payload);
+        let mut write_block = |at: u64, part: Option<(u16, Commit, &[u8])>| {
+            blocks::encode(&mut block, site, at, self.label.0, part);
             write(Transfer::locate(site.first, at), &block)
         };
         // The copy from which `replaced` was loaded is overwritten last.
         for copy in [1 - source, source] {
             for (index, payload) in (1..).zip(self.image().chunks(PAYLOAD_BYTES)) {
-                write_block(position(copy, index), commit, payload)?;
+                write_block(position(copy, index), Some((self.format(), commit, payload)))?;
             }
         }
         for at in LABELS {
-            write_block(at, Commit::default(), &[])?;
+            write_block(at, None)?;
         }
         Ok(())
     }
@@ -127,6 +127,11 @@ impl<M: AsRef<[u8]>> Stored<M> {
     /// The application that has written it.
     pub const fn label(&self) -> Label {
         self.label
+    }
+
+    /// The version of its format.
+    pub fn format(&self) -> u16 {
+        blocks::format_of(self.view())
     }
 
     /// Whether it is from a backup, and no leader has committed it since.

@@ -1,7 +1,7 @@
 //! A timer for each entry of the table of fenced clients, in constant memory.
 //!
 //! An entry moves to the end of the table when its wait begins, so later entries have waited less. Entries
-//! whose waits begin while one is running share the next deadline. So none waits more than twice its time.
+//! whose waits begin while one is running share the next deadline. So none waits more than twice the longest time.
 
 use crate::platform::time::Instant;
 use crate::safety;
@@ -52,7 +52,7 @@ impl Wait {
                 ..Self::for_all(index + 1, until)
             };
         } else if safety::bounds_client_waits() {
-            self.next = until;
+            self.next = self.next.if_ever().map_or(until, |next| next.max(until));
         } else {
             self.covered = index + 1;
             self.until = until;

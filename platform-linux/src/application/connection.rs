@@ -64,15 +64,15 @@ impl Connection {
         Self::join(device, spec, limited(timeout)).inspect_err(|_| report_before_refusal(device, spec))
     }
 
-    /// Joins as a fenced client. `check_disks` runs once the disks are open, and returns the `io-timeout` that the
-    /// voters must have, if they need to be asked.
+    /// Joins as a fenced client. `check_disks` runs once the disks are open, and returns how long a write to
+    /// them can take to land.
     pub(crate) fn join_fenced(
         device: &Path,
         spec: Spec,
         address: IpAddr,
         disks: &[impl AsRef<Path>],
         timeout: std::time::Duration,
-        check_disks: impl FnOnce() -> io::Result<Option<Duration>>,
+        check_disks: impl FnOnce() -> io::Result<Duration>,
     ) -> io::Result<Self> {
         Self::register(device, spec, address, disks, limited(timeout), check_disks)
             .inspect_err(|_| report_before_refusal(device, spec))
@@ -96,7 +96,7 @@ impl Connection {
         address: IpAddr,
         disks: &[impl AsRef<Path>],
         timeout: Duration,
-        check_disks: impl FnOnce() -> io::Result<Option<Duration>>,
+        check_disks: impl FnOnce() -> io::Result<Duration>,
     ) -> io::Result<Self> {
         check_fenceable(spec, address, &Root::default())?;
         let volume = open_owned(device, spec)?;
@@ -118,14 +118,13 @@ impl Connection {
             .confirm(&ended, timeout)
             .map_err(io::Error::other)?;
 
-        if let Some(needed) = write_time {
-            connection.require_write_time(needed)?;
-        }
-
         let lock = runtime.lock(connection.shared.volume, connection.rid())?;
         lock.set_note(Note::Client, true);
         lock.set_note(Note::Direct, disks.end_with_process());
-        match connection.shared.run(Operation::Register(address), timeout) {
+        match connection
+            .shared
+            .run(Operation::Register(address, write_time), timeout)
+        {
             Ok(_) => {}
             Err(error @ CallError::Request(Error::NotFenceable | Error::TooManyFencedClients)) => {
                 lock.remove();
@@ -145,27 +144,6 @@ impl Connection {
         connection.report_in_background();
         shutdown::register(&connection.shared);
         Ok(connection)
-    }
-
-    /// Whichever voter leads reclaims this client's resources after its own `io-timeout`. So the shortest one must
-    /// outlast a write to the data disks.
-    fn require_write_time(&self, needed: Duration) -> io::Result<()> {
-        let answer = self.shared.run(Operation::AskWriteTime, self.timeout);
-        let found = match answer.map_err(io::Error::other)?.try_into() {
-            Ok(bytes) if Duration(u64::from_le_bytes(bytes)) >= needed => return Ok(()),
-            Ok(bytes) => format!(
-                "a voter waits only {} ms",
-                Duration(u64::from_le_bytes(bytes)).as_millis_ceil()
-            ),
-            Err(_) => "the leader does not tell how long the voters wait".to_owned(),
-        };
-
-        let needed_ms = needed.as_millis_ceil();
-        Err(invalid(format!(
-            "hazard short-io-timeout: a write to this client's disks can land for {needed_ms} ms after its fence, but \
-             {found}. Give all voters --io-timeout-ms {needed_ms} or more, and this release. To start despite this \
-             risk, set OSTRAKON_ACCEPT_HAZARD=short-io-timeout"
-        )))
     }
 
     /// Uses this connection for the reports, because a second one would need another slot in the client table.
@@ -310,7 +288,7 @@ impl Connection {
     }
 
     /// Leaves the cluster, also after an eviction. The leader reclaims what a fenced client holds after its
-    /// `io-timeout`, because a failed write may still land. This call does not wait for that.
+    /// `io-timeout`, or the data disks' longer one, because a failed write may still land. This call does not wait for that.
     ///
     /// A client that makes its own writes thereby promises that all of them have returned, and that it makes no
     /// more. This call first flushes the whole host's dirty pages for it, which can take long.

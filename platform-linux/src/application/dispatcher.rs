@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 
 use ostrakon_core::durable::{Client, Error, Problem, Spec};
 use ostrakon_core::format::ids::{BootId, HostId};
-use ostrakon_core::format::wire::{Command, RequestId, Status};
+use ostrakon_core::format::wire::Status;
 use ostrakon_core::platform::event::{Event, Fault};
 use ostrakon_core::platform::time::earliest;
 use ostrakon_core::server::stream::WithStreams;
@@ -22,9 +22,6 @@ use crate::offline::{Table, Volume};
 
 /// How often a client without a leader reads the client table. Most failovers end before the first read.
 const EVICTION_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-
-/// Asks for the shortest `io-timeout` of all voters. The response has it in microseconds, as 8 bytes, little-endian.
-pub(crate) const SHORTEST_WRITE_TIME: Command = Command(0xf112);
 
 type ClientService = WithStreams<NoService, (), Client>;
 
@@ -99,12 +96,11 @@ impl Shared {
 
 pub(super) enum Operation {
     Request(Vec<u8>),
-    Register(IpAddr),
+    /// The address of this host, and how long a write to its data disks can take to land.
+    Register(IpAddr, Duration),
     /// Releases the client with this node ID, or this connection's own client for `None`.
     Release(Option<Rid>),
     ConfirmFence(Rid),
-    /// Sends [`SHORTEST_WRITE_TIME`]. The result is empty if the leader lacks that command.
-    AskWriteTime,
 }
 
 pub(super) struct Call {
@@ -124,8 +120,6 @@ pub(super) struct Dispatcher {
     /// When to look for this client's record. `None` while it is connected, or has never had one.
     check_at: Option<Instant>,
     check: Option<JoinHandle<()>>,
-    /// The request of [`Operation::AskWriteTime`], and the status of its response.
-    question: Option<(RequestId, Option<Status>)>,
 }
 
 impl Dispatcher {
@@ -139,41 +133,11 @@ impl Dispatcher {
             is_refused: false,
             check_at: None,
             check: None,
-            question: None,
         }
     }
 
     /// Returns when the next turn is due.
-    fn poll(&mut self, now: Instant, mount: &mut Mount<HeapMemory, ClientService>) -> Option<Instant> {
-        if matches!(
-            self.current,
-            Some(Call {
-                operation: Operation::AskWriteTime,
-                ..
-            })
-        ) {
-            match self.question {
-                None => {
-                    self.question = mount.submit_admin(SHORTEST_WRITE_TIME, &[]).map(|id| (id, None));
-                    if self.question.is_some() {
-                        return Some(now);
-                    }
-                }
-                Some((_, None)) => {}
-                Some((id, Some(status))) => {
-                    let answer = if status == Status::Ok {
-                        mount.answer(id)
-                    } else {
-                        &[]
-                    };
-                    self.question = None;
-                    let _ = self.current.take()?.reply.send(Ok(answer.to_vec()));
-                    return Some(now);
-                }
-            }
-        }
-
-        let client = &mut mount.service().caller;
+    fn poll(&mut self, now: Instant, client: &mut Client) -> Option<Instant> {
         let refusal = self.is_refused.then_some(Problem::ClientTableFull);
         // The arms are in order of precedence: a response, a refusal, waiting, and then the timeout.
         // The last arm starts the next call, if none is in progress.
@@ -192,10 +156,11 @@ impl Dispatcher {
             (None, ..) => {
                 let sent = match &self.current.insert(self.queue.try_recv().ok()?).operation {
                     Operation::Request(request) => client.send(request),
-                    Operation::Register(address) => client.register(*address, self.host, self.boot),
+                    Operation::Register(address, write_time) => {
+                        client.register_with_write_time(*address, self.host, self.boot, *write_time)
+                    }
                     Operation::Release(former) => client.release(*former),
                     Operation::ConfirmFence(lost) => client.confirm_fence(*lost),
-                    Operation::AskWriteTime => Ok(()),
                 };
                 match sent {
                     Ok(()) => return Some(now),
@@ -250,9 +215,6 @@ impl LoopExtension<ClientService> for Dispatcher {
             HostEvent::Mount(Event::Disconnected { .. }) => {
                 self.check_at = Some(crate::clock::now() + EVICTION_CHECK_INTERVAL);
             }
-            HostEvent::Mount(Event::Answered { id, status, .. }) if self.question == Some((*id, None)) => {
-                self.question = Some((*id, Some(*status)));
-            }
             HostEvent::Mount(Event::Evicted) => self.shared.is_evicted.store(true, Ordering::SeqCst),
             HostEvent::Mount(Event::Fault(Fault::Refused(Status::Full))) => self.is_refused = true,
             _ => {}
@@ -266,7 +228,7 @@ impl LoopExtension<ClientService> for Dispatcher {
             self.shared.orders.give(Order::Unmount);
         }
 
-        let call_at = self.poll(now, mount);
+        let call_at = self.poll(now, &mut mount.service().caller);
         Steering {
             next_turn: earliest(&[call_at, self.check_eviction(now, mount.rid()), stop_at]),
             ..Steering::default()

@@ -16,6 +16,5 @@ mod reports;
 pub(crate) mod shutdown;
 
 pub use connection::Connection;
-pub(crate) use dispatcher::SHORTEST_WRITE_TIME;
 pub use error::CallError;
 pub(crate) use reports::{report_as_voter, report_before_refusal};

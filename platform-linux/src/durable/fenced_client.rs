@@ -24,8 +24,8 @@ impl Connection {
     /// Each voter and fenced client reports such proof for its host, so all of them must use the same runtime
     /// directory.
     ///
-    /// The disks must have no hazard of a voter's storage, and every voter's `io-timeout` must cover them. The
-    /// variable `OSTRAKON_ACCEPT_HAZARD` accepts hazards by their names, which commas separate.
+    /// The disks must have no hazard of a voter's storage. The variable `OSTRAKON_ACCEPT_HAZARD` accepts hazards by
+    /// their names, which commas separate. Every leader waits for these disks' last write before a reclaim.
     ///
     /// Fenced clients are **experimental**: keep backups.
     ///
@@ -62,7 +62,7 @@ impl Connection {
     }
 }
 
-fn check_disks(device: &Path, address: IpAddr, disks: &[impl AsRef<Path>]) -> io::Result<Option<Duration>> {
+fn check_disks(device: &Path, address: IpAddr, disks: &[impl AsRef<Path>]) -> io::Result<Duration> {
     let options = Options {
         device: device.to_owned(),
         server_addr: Some((address, 0).into()),

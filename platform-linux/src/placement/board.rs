@@ -22,7 +22,6 @@ use super::roster::{self, RosterServer};
 use super::snapshot::{BulletinExtras, ExtendedMessage};
 use super::write_times::{WRITE_TIME, WriteTimeTable};
 use super::{Bulletin, ClusterView, HostReport, Message, MountId, Profile, ServiceSnapshot};
-use crate::application::SHORTEST_WRITE_TIME;
 use crate::clock;
 
 pub(super) const COMMANDS: Commands = Commands {
@@ -297,7 +296,6 @@ impl Service for Board {
             get if get == roster::COMMANDS.get => self.roster_server.get(now, from, request.body),
             NEXT_CLIENT => self.clients.as_ref().and_then(|known| known.answer(request.body)),
             WRITE_TIME => self.write_times.answer(request.body),
-            SHORTEST_WRITE_TIME => Some(self.write_times.shortest().0.to_le_bytes().to_vec()),
             LAST_MARKER => Some(self.marker_server.answer(from)),
             _ => return Reply::Unknown,
         };

@@ -36,8 +36,6 @@ const TIME_MAX: Duration = Duration::from_secs(86_400);
 pub(super) struct WriteTimeTable {
     /// The leader's own timeout, or the longer one while it still waits for a fenced predecessor's writes.
     own: Duration,
-    /// The leader's timeout as it is configured.
-    configured: Duration,
     /// Each voter's timeout, by address hash. A departed voter's timeout is kept, because
     /// it may come back without reaching this leader.
     voters: BTreeMap<[u8; 8], Duration>,
@@ -53,11 +51,6 @@ impl WriteTimeTable {
             self.voters.remove(&least);
         }
         Some(self.longest().0.to_le_bytes().to_vec())
-    }
-
-    /// How long any of these voters waits before it reclaims what a fenced client held.
-    pub(super) fn shortest(&self) -> Duration {
-        self.voters.values().copied().fold(self.configured, Ord::min)
     }
 
     fn longest(&self) -> Duration {
@@ -158,7 +151,6 @@ impl LoopExtension<NodeService> for WriteTimes {
         let knows_voters = serves && mount.service().board().bulletin().leader == mount.rid().value();
 
         let table = mount.service().board().write_times();
-        table.configured = self.own;
         // If this leader dies while it waits for a predecessor's writes, the next one must wait too.
         table.own = match self.longer {
             Some(longer) if awaits_drain => longer,

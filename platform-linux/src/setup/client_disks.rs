@@ -2,15 +2,14 @@
 
 use ostrakon_core::platform::time::Duration;
 
-use super::hazard::Deployment;
 use super::{Finding, Findings, Hazard, Options, advice, io_timeout};
 use crate::disk::Stack;
 
 /// Refuses a hazard of the data disks. `options` has them as `named_disks`, and the client's address as
 /// `server_addr`.
 ///
-/// Returns the `io-timeout` that the voters need for these disks. `None` if that is certain or does not matter.
-pub(crate) fn examine_client_disks(mut options: Options) -> Result<Option<Duration>, Box<Finding>> {
+/// Returns how long a write to these disks can land after a fence. Zero if they give no figure, or the risk is accepted.
+pub(crate) fn examine_client_disks(mut options: Options) -> Result<Duration, Box<Finding>> {
     let disks = options.data_disks();
     let needed = io_timeout::least_of(&options.root, disks.clone());
     options.io_timeout = options.io_timeout.max(needed);
@@ -29,11 +28,6 @@ pub(crate) fn examine_client_disks(mut options: Options) -> Result<Option<Durati
         return Err(Box::new(hazard.clone()));
     }
 
-    // No voter starts with less than its volume needs.
-    let is_covered = needed <= io_timeout::least_of(&options.root, [options.device.clone()]);
-    let hazard = Hazard::ShortIoTimeout;
-    let is_moot = is_covered
-        || options.accepted_hazards.contains(&hazard)
-        || !Deployment::of(&options).refuses(hazard, &options);
-    Ok((!is_moot).then_some(needed))
+    let is_accepted = options.accepted_hazards.contains(&Hazard::ShortIoTimeout);
+    Ok(if is_accepted { Duration::ZERO } else { needed })
 }

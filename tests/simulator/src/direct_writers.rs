@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ostrakon_core::durable::Error;
-use ostrakon_core::{FenceOutcome, Rid};
+use ostrakon_core::{Duration, FenceOutcome, Rid};
 
 use super::clock::Time;
 use super::durable::endpoints_of;
@@ -138,10 +138,13 @@ impl World {
             TableCall::Report(_) => {}
         }
         let address = self.hosts[host].addr.ip();
+        let write_time = Duration(self.slow_write_time(proc).unwrap_or(0));
         let endpoints = self.hosts[host].process.as_deref_mut().and_then(endpoints_of);
         let client = &mut endpoints.expect("the process runs").client;
         let sent = match call {
-            TableCall::Register => client.register(address, host_id(host), self.procs[proc].boot),
+            TableCall::Register => {
+                client.register_with_write_time(address, host_id(host), self.procs[proc].boot, write_time)
+            }
             TableCall::Release(former) => client.release(former),
             TableCall::Report(ended) => client.confirm_fence(ended),
         };
@@ -244,8 +247,15 @@ impl World {
         }
     }
 
+    /// Among random faults, every third host has a data disk that is slower than the voters' W, and says so.
+    fn slow_write_time(&self, proc: ProcId) -> Option<Time> {
+        let is_slow = self.calls.writers.episodes.is_none() && self.procs[proc].host % 3 == 2;
+        is_slow.then(|| 3 * self.write_time())
+    }
+
     fn write_as(&mut self, index: usize) {
-        let latency = self.dice.between(0, self.write_time());
+        let slow = self.slow_write_time(self.calls.writers.tenures[index].proc);
+        let latency = self.dice.between(0, slow.unwrap_or(self.write_time()));
         let writers = &mut self.calls.writers;
         let tenure = &mut writers.tenures[index];
         let proc = &self.procs[tenure.proc];

@@ -9,7 +9,9 @@ use crate::offline::checksum;
 use crate::offline::compression::decompressor;
 
 const MAGIC: [u8; 8] = *b"OSTRAPPL";
-const VERSION: u32 = 1;
+
+/// An export has the version of its image's format.
+const VERSION_MAX: u32 = 2;
 
 /// The magic, the version, the label and the image's length.
 const HEADER_BYTES: usize = 52;
@@ -22,7 +24,7 @@ pub(crate) fn encode(state: &State) -> Vec<u8> {
     let length = state.image().len() as u32;
     let parts: [&[u8]; 5] = [
         &MAGIC,
-        &VERSION.to_le_bytes(),
+        &u32::from(state.format()).to_le_bytes(),
         &state.label().to_bytes(),
         &length.to_le_bytes(),
         state.image(),
@@ -52,9 +54,9 @@ pub(crate) fn decode(input: impl Read) -> Result<State, String> {
 
     let (version, label, length) =
         split_header(&bytes).ok_or_else(|| truncated(bytes.len(), HEADER_BYTES))?;
-    if version != VERSION {
+    if !(1..=VERSION_MAX).contains(&version) {
         return Err(format!(
-            "the export has format version {version}, expected {VERSION}. Import it with the release that wrote it"
+            "the export has format version {version}, expected 1 to {VERSION_MAX}. Import it with the release that wrote it"
         ));
     }
 

@@ -124,6 +124,15 @@ pub(crate) fn import(
     check_capacity(&volume, state).map_err(ImportError::Refused)?;
     let old = check_replaceable(&volume, state, replaces).map_err(ImportError::Refused)?;
 
+    // After the import, no leader knows how long the writes of the replaced state's clients can take.
+    let write_times = old
+        .iter()
+        .flat_map(State::fenced_clients)
+        .map(|client| client.write_time);
+    std::thread::sleep(crate::clock::std_duration(
+        write_times.fold(ostrakon_core::Duration::ZERO, Ord::max),
+    ));
+
     let is_idle = || Region::read(&volume).blocks == region.blocks;
     let salt = u32::from_ne_bytes(entropy::bytes());
     state.import(&site(&volume), old.as_ref(), salt, |at, block| {

@@ -21,6 +21,18 @@ fn version_1_matches_golden_bytes() {
 }
 
 #[test]
+fn write_time_of_a_fenced_client_takes_version_2() {
+    let label = Spec::new("ids", 7, 2, 0).with_fenced_clients(1).label();
+    let entry = [&[9; 48][..], &[22 << 2 | 2]].concat();
+    let image = [&[51, 0, 0, 0, 1, 0][..], &entry].concat();
+    let file = encode(&Stored::new(label, image).unwrap());
+    assert_eq!(&file[..12], b"OSTRAPPL\x02\0\0\0");
+
+    let client = decode(&file[..]).unwrap().fenced_clients().next().unwrap();
+    assert_eq!(client.write_time.as_millis_ceil(), 96_000);
+}
+
+#[test]
 fn truncated_damaged_or_foreign_file_is_refused() {
     for length in 0..GOLDEN.len() {
         assert!(decode(&GOLDEN[..length]).unwrap_err().contains("truncated"));

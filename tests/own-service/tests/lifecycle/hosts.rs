@@ -222,40 +222,27 @@ fn check_that_successor_waits(role: &str) {
 
 #[test]
 #[ignore = "needs root"]
-fn client_needs_voters_that_outwait_the_writes_to_its_disk() {
+fn reclaim_waits_for_the_writes_to_a_clients_slower_disk() {
     let Some(mut site) = Site::new() else { return };
     let data = site.path("fabric".to_owned());
     fs::File::create(&data).unwrap().set_len(1 << 20).unwrap();
     let disk = LoopDevice::attach(&data, &[]).unwrap();
 
-    // A mock sysfs shows the disk on NVMe over Fabrics, where a write can land for 47 s.
+    // A mock sysfs shows the disk on NVMe over Fabrics, where a write can land for over 12 s.
     let on_fabric = r#"number=$(cat /sys/class/block/${DISK#/dev/}/dev) && mkdir -p nvme0n1/device nvme0n1/queue &&
-        echo tcp >nvme0n1/device/transport && echo 5 >nvme0n1/device/kato && echo 30000 >nvme0n1/queue/io_timeout &&
+        echo tcp >nvme0n1/device/transport && echo 5 >nvme0n1/device/kato && echo 1000 >nvme0n1/queue/io_timeout &&
         for list in /sys/dev/block /sys/class/block; do mount -t tmpfs mock $list; done &&
         ln -s "$PWD/nvme0n1" /sys/dev/block/$number && ln -s "$PWD/nvme0n1" /sys/class/block/ && exec "$@""#;
-    let client = |site: &Site, accepted: &str| {
-        let mut command = site.command(2, "client");
-        command
-            .env("DISK", &disk.path)
-            .env("OSTRAKON_ACCEPT_HAZARD", accepted);
-        site.start(2, &within(&["sh", "-c", on_fabric, "sh"], &command))
-    };
+    let mut command = site.command(2, "client");
+    command.env("DISK", &disk.path);
 
-    let quick = site.options.clone();
-    let timeout = quick
-        .iter()
-        .position(|option| option == "--io-timeout-ms")
-        .unwrap()
-        + 1;
-    site.options[timeout] = "47000".to_owned();
-    let _leader = site.voter(0);
-    assert_eq!(client(&site, "").call("0"), "granted");
+    let _voters = [site.voter(0), site.voter(1)];
+    let mut slow = site.start(2, &within(&["sh", "-c", on_fabric, "sh"], &command));
+    assert_eq!(slow.call("0"), "granted");
+    let mut next = site.holder(1, "1");
 
-    // This standby would reclaim too early after a failover.
-    site.options = quick;
-    let mut standby = site.voter(1);
-    standby.wait("io_timeout");
-    let refusal = client(&site, "").result();
-    assert!(refusal.contains("--io-timeout-ms 47000"), "{refusal}");
-    assert_eq!(client(&site, "short-io-timeout").call("1"), "granted");
+    let closed_at = std::time::Instant::now();
+    slow.close();
+    wait::until("the reclaim", || next.call("0") == "granted");
+    assert!(closed_at.elapsed().as_secs() >= 12, "{:?}", closed_at.elapsed());
 }

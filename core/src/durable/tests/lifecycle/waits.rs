@@ -235,3 +235,35 @@ fn eviction_from_a_full_table_quarantines_one_recovery_time_later() {
     evict(&mut rig, 2, false);
     assert_eq!(rig.quarantined().len(), 3);
 }
+
+#[test]
+fn reclaim_waits_for_the_write_time_that_a_client_has_stated() {
+    for has_failover in [false, true] {
+        let mut rig = Rig::with(FENCED);
+        rig.clients[0]
+            .register_with_write_time(address(0), HostId(7), BootId([1; 16]), SECOND.times(47))
+            .unwrap();
+        rig.response(0).unwrap().unwrap();
+        for client in [1, 2] {
+            rig.register(client, address(client), 1).unwrap();
+        }
+        rig.pass(RECOVERY);
+        assert_eq!(rig.export().format(), 2);
+
+        // The quick clients' waits must not shorten the one between them.
+        for client in [1, 0, 2] {
+            rig.release(client);
+        }
+        if has_failover {
+            rig.lead(FENCED);
+        }
+        for _ in 0..47 {
+            rig.pass(SECOND);
+            assert!(rig.is_listed(0), "{has_failover}");
+        }
+
+        rig.pass(SECOND);
+        assert!(!rig.is_listed(0), "{has_failover}");
+        assert_eq!(rig.export().format(), 1);
+    }
+}
