@@ -89,25 +89,8 @@ fn mount_units(root: &Root, path: &Path) -> Vec<String> {
         .chain(root.mounts().iter().map(|mount| mount.path.clone()))
         .filter(|directory| directory.parent().is_some() && !directory.starts_with("/dev"))
         .filter(|directory| path.starts_with(directory) || resolved.starts_with(directory))
-        .map(|directory| mount_unit(&directory))
+        .map(|directory| boot_mounts::mount_unit(&directory))
         .collect()
-}
-
-/// Escapes an absolute path as systemd.unit(5) describes.
-fn mount_unit(directory: &Path) -> String {
-    let relative: PathBuf = directory.components().skip(1).collect();
-    let bytes = relative.as_os_str().as_encoded_bytes();
-    let escaped = bytes.iter().enumerate().map(|(index, &byte)| escape(index, byte));
-    escaped.collect::<String>() + ".mount"
-}
-
-fn escape(index: usize, byte: u8) -> String {
-    match byte {
-        b'/' => "-".to_owned(),
-        b'.' if index > 0 => ".".to_owned(),
-        b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' | b'_' | b':' => char::from(byte).to_string(),
-        _ => format!("\\x{byte:02x}"),
-    }
 }
 
 #[cfg(test)]

@@ -48,12 +48,14 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     let view = reply.as_ref().map(|reply| reply.view());
 
     match CloneRecord::find(&volume) {
-        None if waive_stamps(args, volume.state().volume, view.as_ref())? => Ok(print_line(&format!(
-            "{device}: if the service next starts on this host, it accepts its filesystems as they are"
-        ))),
-        None => Ok(print_line(&format!(
-            "{device}: nothing to do, because no voter of this user on this host has recorded it as a clone"
-        ))),
+        None => {
+            let result = if waive_stamps(args, volume.state().volume, view.as_ref())? {
+                "if the service next starts on this host, it accepts its filesystems as they are"
+            } else {
+                "nothing to do, because no voter of this user on this host has recorded it as a clone"
+            };
+            Ok(print_line(&format!("{device}: {result}")))
+        }
         Some(CloneRecord::Proven) if !args.accept_loss => Err(Exit::Refused.because(format_args!(
             "{device} is a clone: it lacks writes of this volume's leader. Attach the original disk. If the \
              original is permanently lost, run `ostrakon trust-disk NAME --accept-loss` on this host. All \

@@ -18,7 +18,7 @@ use crate::sys::mounted;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum ReadOnlyShares {
     None,
-    /// Those that are mounted `soft`. A write that has timed out may still reach the server.
+    /// Those that are mounted `soft`, or served by a FUSE daemon. A write may reach the server after its call has ended.
     Soft,
     /// With a lease alone, nothing ends the kernel's writeback in time.
     All,
@@ -28,7 +28,11 @@ impl ReadOnlyShares {
     pub(crate) fn includes(self, mount: &Mount) -> bool {
         let is_included = match self {
             Self::None => false,
-            Self::Soft => mount.filesystem_has("soft") || mount.filesystem_has("softerr"),
+            Self::Soft => {
+                mount.filesystem_has("soft")
+                    || mount.filesystem_has("softerr")
+                    || mounted::is_fuse_share(mount)
+            }
             Self::All => true,
         };
         is_included && mounted::is_writable_share(mount)

@@ -35,6 +35,7 @@ mod seat;
 mod service;
 mod split_brain;
 mod store_cache;
+mod systemd;
 mod trial_write;
 mod unit;
 

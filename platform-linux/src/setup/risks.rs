@@ -161,6 +161,7 @@ impl Setup {
         if let Some(name) = self.options.unit() {
             unit::examine(&self.options, name, true, &mut findings);
         }
+        boot_mounts::tool_risks(&self.options, &mut findings);
         advice::tool_risks(&self.options, &mut findings);
         let mut risks = self.beyond_advice(findings);
 

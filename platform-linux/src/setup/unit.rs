@@ -3,25 +3,14 @@
 
 use std::collections::BTreeSet;
 
+use super::systemd::{STARTERS, may_run, units, with_starters};
 use super::{Cause, Findings, Hazard, Options, Topic};
 use crate::program::service::{Filesystem, STOP_UNIT, Service};
 use crate::sys::root::{CommandOutput, Root};
 use crate::untrusted::shell_line;
 
-const PROPERTIES: &str = "--property=Id,LoadState,UnitFileState,KillMode,CollectMode,ConsistsOf,PropagatesStopTo,\
-                          Type,ExecStop,ExecStopPost,ActiveState,TriggeredBy,WantedBy,RequiredBy,UpheldBy,\
-                          BoundBy,OnFailureOf,OnSuccessOf";
-
-/// The properties that list the units which can start a unit.
-const STARTERS: [&str; 7] = [
-    "TriggeredBy",
-    "WantedBy",
-    "RequiredBy",
-    "UpheldBy",
-    "BoundBy",
-    "OnFailureOf",
-    "OnSuccessOf",
-];
+const PROPERTIES: &str = "Id,LoadState,UnitFileState,KillMode,CollectMode,ConsistsOf,PropagatesStopTo,Type,ExecStop,\
+                          ExecStopPost,ActiveState";
 
 /// Checks that only ostrakon starts this unit, and that its stop ends all that it has started.
 /// `has_leftovers` means that another mount on this host may have started it.
@@ -41,7 +30,10 @@ pub(super) fn examine(options: &Options, unit: &str, has_leftovers: bool, findin
             .on("unit")
             .refuse(Cause::Host, format!("--unit {unit}: {why}"), remedy)
     };
-    let shown = match options.root.query("systemctl", &["show", PROPERTIES, "--", unit]) {
+    let shown = match options
+        .root
+        .query("systemctl", &["show", &with_starters(PROPERTIES), "--", unit])
+    {
         Ok(shown) if shown.value("LoadState") == "loaded" => shown,
         Ok(_) => {
             return refuse(
@@ -98,19 +90,6 @@ pub(super) fn examine(options: &Options, unit: &str, has_leftovers: bool, findin
     ));
 }
 
-/// Whether `starter` is active, or can become so without an operator. systemd also lists a disabled socket
-/// or timer, as long as it is loaded.
-fn may_run(root: &Root, starter: &str) -> Result<bool, String> {
-    let shown = root.query("systemctl", &["show", PROPERTIES, "--", starter])?;
-    let is_stopped = ["inactive", "failed"].contains(&shown.value("ActiveState"));
-    let stays_stopped = match shown.value("UnitFileState") {
-        "masked" => true,
-        "disabled" | "static" => units(&shown, &STARTERS).is_empty(),
-        _ => false,
-    };
-    Ok(!(is_stopped && stays_stopped))
-}
-
 fn examine_stop(shown: &CommandOutput, mut refuse: impl FnMut(&str, &str)) {
     let of = |key| shown.value(key);
     if !of("Id").ends_with(".service") {
@@ -152,14 +131,6 @@ fn examine_stop(shown: &CommandOutput, mut refuse: impl FnMut(&str, &str)) {
             "Remove that setting from the unit",
         );
     }
-}
-
-/// The units that these properties list.
-fn units(shown: &CommandOutput, keys: &[&'static str]) -> String {
-    keys.iter()
-        .flat_map(|key| shown.value(key).split_whitespace())
-        .collect::<Vec<_>>()
-        .join(" ")
 }
 
 /// Whether this process is known to have another mount namespace than systemd.

@@ -1,7 +1,7 @@
 //! Lists the filesystems that the host mounts automatically, from fstab(5) and enabled systemd mount
 //! units. The preflight checks use it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::mount_table::unescape;
 use super::root::{CommandOutput, Root};
@@ -130,4 +130,21 @@ fn from_unit(root: &Root, link: PathBuf) -> Option<BootMount> {
         options: unit.value("Options").to_owned(),
         origin: Origin::Unit(link.file_name()?.to_string_lossy().into_owned()),
     })
+}
+
+/// The name of the mount unit for an absolute path, escaped as systemd.unit(5) describes.
+pub(crate) fn mount_unit(directory: &Path) -> String {
+    let relative: PathBuf = directory.components().skip(1).collect();
+    let bytes = relative.as_os_str().as_encoded_bytes();
+    let escaped = bytes.iter().enumerate().map(|(index, &byte)| escape(index, byte));
+    escaped.collect::<String>() + ".mount"
+}
+
+fn escape(index: usize, byte: u8) -> String {
+    match byte {
+        b'/' => "-".to_owned(),
+        b'.' if index > 0 => ".".to_owned(),
+        b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' | b'_' | b':' => char::from(byte).to_string(),
+        _ => format!("\\x{byte:02x}"),
+    }
 }

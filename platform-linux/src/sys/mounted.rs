@@ -13,9 +13,22 @@ use super::mount_table::{Mount, MountTable, unescape};
 /// source.
 const ANONYMOUS_DEVICE_TYPES: [&str; 2] = ["btrfs", "bcachefs"];
 
-/// Filesystems that several hosts mount at once. FUSE is excluded, because any user can mount one that hangs.
+/// The kernel's filesystems that several hosts mount at once.
 const SHARED: [&str; 12] = [
     "9p", "beegfs", "ceph", "cifs", "gfs2", "gpfs", "lustre", "nfs", "nfs4", "ocfs2", "smb3", "virtiofs",
+];
+
+/// The network filesystems in FUSE, by the type that follows `fuse.`.
+const SHARED_IN_FUSE: [&str; 9] = [
+    "ceph",
+    "ceph-fuse",
+    "gcsfuse",
+    "glusterfs",
+    "juicefs",
+    "mfs",
+    "rclone",
+    "s3fs",
+    "sshfs",
 ];
 
 /// Filesystems that cannot write. Package managers such as snapd mount them at any time.
@@ -41,13 +54,14 @@ pub(crate) fn shares() -> BTreeSet<PathBuf> {
     shares_in(&MountTable::of_this_process().unwrap_or_default())
 }
 
-/// Whether several hosts can mount a filesystem of this type at once.
-pub(crate) fn is_shared_type(kind: &str) -> bool {
-    SHARED.contains(&kind)
+/// Only root's count, because any user can mount one that hangs, and with any type.
+pub(crate) fn is_fuse_share(mount: &Mount) -> bool {
+    let subtype = mount.kind.strip_prefix("fuse.");
+    subtype.is_some_and(|subtype| SHARED_IN_FUSE.contains(&subtype)) && mount.filesystem_has("user_id=0")
 }
 
 pub(crate) fn is_writable_share(mount: &Mount) -> bool {
-    is_shared_type(&mount.kind) && mount.filesystem_has("rw")
+    (SHARED.contains(&&*mount.kind) || is_fuse_share(mount)) && mount.filesystem_has("rw")
 }
 
 fn shares_in(table: &MountTable) -> BTreeSet<PathBuf> {

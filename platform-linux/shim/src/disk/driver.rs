@@ -11,15 +11,20 @@ const UNBOUNDED: [&str; 4] = ["virtio_scsi", "storvsc_host", "storvsc", "rbd"];
 
 /// These drivers abort a command when it times out. A loop device is treated like an image file. `mpt3sas`
 /// does not count, because it waits a fixed 30 s for that abort.
-const BOUNDED: [&str; 5] = ["nvme", "ahci", "iscsi_tcp", "scsi_debug", "loop"];
+const BOUNDED: [&str; 3] = ["nvme", "scsi_debug", "loop"];
 
-/// Adapters of these sysfs classes leave timeouts to the kernel's iSCSI or Fibre Channel transport.
-const BOUNDED_CLASSES: [&str; 2] = ["iscsi_host", "fc_host"];
+/// These drivers time out, but can take longer than sysfs says. libata resets a link on its own schedule, and
+/// libiscsi restarts a command's timer while the target makes progress.
+const EXTENDING: [&str; 2] = ["ahci", "iscsi_tcp"];
+
+/// So can the adapters of these sysfs classes. Each Fibre Channel driver has its own time for an abort.
+const EXTENDING_CLASSES: [&str; 2] = ["iscsi_host", "fc_host"];
 
 /// How a disk's driver handles a write that never completes. The string is the driver's name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Driver {
     TimesOut,
+    Extends(String),
     NeverTimesOut(String),
     Unknown(String),
 }
@@ -34,8 +39,9 @@ impl Driver {
                     entries(&adapter.join("scsi_host")).find_map(|host| text(&host.join("proc_name")));
                 let driver = named.unwrap_or_else(|| name(adapter));
                 // storvsc also offers virtual Fibre Channel.
-                if !UNBOUNDED.contains(&&*driver) && BOUNDED_CLASSES.iter().any(|class| has(adapter, class)) {
-                    return Self::TimesOut;
+                if !UNBOUNDED.contains(&&*driver) && EXTENDING_CLASSES.iter().any(|class| has(adapter, class))
+                {
+                    return Self::Extends(driver);
                 }
                 driver
             }
@@ -55,6 +61,8 @@ impl Driver {
             Self::NeverTimesOut(driver)
         } else if BOUNDED.contains(&&*driver) {
             Self::TimesOut
+        } else if EXTENDING.contains(&&*driver) {
+            Self::Extends(driver)
         } else {
             Self::Unknown(driver)
         }

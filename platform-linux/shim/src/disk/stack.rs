@@ -103,7 +103,7 @@ impl Stack {
     pub fn unknown_driver(&self) -> Option<&Disk> {
         self.disks
             .iter()
-            .find(|disk| matches!(disk.driver, Driver::Unknown(_)))
+            .find(|disk| matches!(disk.driver, Driver::Unknown(_) | Driver::Extends(_)))
     }
 
     /// The [advice](Disk::advice) for all disks that are slower than `limit`. A setting that several
@@ -141,7 +141,14 @@ impl Disk {
             None => "an unlimited time".to_owned(),
         };
         match &self.driver {
-            Driver::TimesOut => format!("the kernel may keep a write in flight for {time}"),
+            Driver::Extends(driver) if self.write_time().is_some() => {
+                format!(
+                    "the kernel may keep a write in flight for {time}, which the driver {driver} can extend"
+                )
+            }
+            Driver::TimesOut | Driver::Extends(_) => {
+                format!("the kernel may keep a write in flight for {time}")
+            }
             Driver::NeverTimesOut(driver) => {
                 format!("the driver {driver} may keep a write in flight indefinitely")
             }

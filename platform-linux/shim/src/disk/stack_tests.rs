@@ -307,8 +307,10 @@ fn only_drivers_with_known_timeouts_are_trusted() {
         ("virtio_scsi", "power", true, false),
         ("storvsc_host", "fc_host", true, false),
         ("megaraid_sas", "power", false, true),
-        ("lpfc", "fc_host", false, false),
-        ("ahci", "power", false, false),
+        ("lpfc", "fc_host", false, true),
+        ("ahci", "power", false, true),
+        ("iscsi_tcp", "iscsi_host", false, true),
+        ("scsi_debug", "power", false, false),
         ("mpt3sas", "power", false, true),
     ] {
         let sys = Sys::new();

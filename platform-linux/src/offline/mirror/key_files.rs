@@ -46,7 +46,7 @@ fn temp_dir_for(copies: &[PathBuf], named: Option<PathBuf>, undo_dir: Option<&Pa
     let encryptions = copies.iter().map(|copy| Location::of(copy).encryption());
     let of_store = encryptions.max().unwrap_or(Encryption::Absent);
     let is_safe = move |directory: &Path| {
-        !lacks_encryption(of_store, directory) || Location::of(directory).volatile_medium().is_some()
+        !lacks_encryption(of_store, directory) || Location::of(directory).memory_filesystem().is_some()
     };
 
     // An unwritable TMPDIR is an error that the operator should see.

@@ -21,6 +21,8 @@ use crate::sys::mount_table::Mount;
 use crate::sys::root::Root;
 use crate::sys::{devices, durable};
 
+const MEMORY_FILESYSTEMS: [&str; 4] = ["tmpfs", "ramfs", "rootfs", "devtmpfs"];
+
 /// Where a voter last opened its replica. It names no disk, so a replacement disk is accepted.
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 struct MountRecord {
@@ -69,30 +71,33 @@ impl Location {
         crate::disk::is_block_device(&self.path)
     }
 
-    /// The filesystem type or the RAM disk, if a reboot erases this location.
-    pub(crate) fn volatile_medium(&self) -> Option<String> {
-        let device = if self.is_device() {
-            &self.path
-        } else {
-            match self.mounts.last() {
-                // A missing device node says nothing about its disk.
-                Some(mount) if mount.path == Path::new("/dev") && !self.path.exists() => return None,
-                Some(mount) if ["tmpfs", "ramfs", "rootfs", "devtmpfs"].contains(&&*mount.kind) => {
-                    return Some(mount.kind.clone());
-                }
-                mount => &mount?.source,
-            }
-        };
+    /// The type of the file's filesystem, if that keeps it in memory.
+    pub(crate) fn memory_filesystem(&self) -> Option<&str> {
+        let mount = self.mounts.last().filter(|_| !self.is_device())?;
+        // A missing device node says nothing about its disk.
+        let is_missing_node = mount.path == Path::new("/dev") && !self.path.exists();
+        (MEMORY_FILESYSTEMS.contains(&&*mount.kind) && !is_missing_node).then_some(&*mount.kind)
+    }
 
-        let name = device.to_str()?;
-        let driver = name.trim_end_matches(|letter: char| letter.is_ascii_digit());
-        ["/dev/ram", "/dev/zram"]
-            .contains(&driver)
-            .then(|| name.to_owned())
+    /// The filesystem type or the RAM disk, if a reboot erases this location or a part of it.
+    pub(crate) fn volatile_medium(&self) -> Option<String> {
+        if let Some(kind) = self.memory_filesystem() {
+            return Some(kind.to_owned());
+        }
+        let ram = self.disks().iter().find_map(BlockDevice::ram_disk)?;
+        Some(format!("/dev/{}", ram.name()))
     }
 
     /// The encryption of the device, or of the disks below the file's filesystem.
     pub(super) fn encryption(&self) -> Encryption {
+        match &self.disks()[..] {
+            [] => Encryption::Absent,
+            disks => Encryption::of_all(disks),
+        }
+    }
+
+    /// The device, or the disks of the file's filesystem.
+    fn disks(&self) -> Vec<BlockDevice> {
         // btrfs and ZFS report an anonymous device number, but btrfs names one of its disks as the source.
         let of_filesystem = |mount: &Mount| match mount.device {
             (0, _) => devices::block_device(&mount.source),
@@ -100,15 +105,14 @@ impl Location {
         };
         let number = devices::block_device(&self.path).or_else(|| of_filesystem(self.mounts.last()?));
         let Some(number) = number else {
-            return Encryption::Absent;
+            return Vec::new();
         };
 
         let mut btrfs = Sysfs::default().disks_of_each_btrfs();
         let numbers = btrfs.find(|disks| disks.contains(&number));
-        let disks: Vec<BlockDevice> = (numbers.unwrap_or_else(|| [number].into()).into_iter())
+        (numbers.unwrap_or_else(|| [number].into()).into_iter())
             .map(BlockDevice::of)
-            .collect();
-        Encryption::of_all(&disks)
+            .collect()
     }
 
     /// Whether a later mount at this directory would hide the path.
@@ -242,6 +246,22 @@ impl Location {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ram_disk_is_found_below_partitions_and_layers() {
+        let sys = tempfile::tempdir().unwrap();
+        for (lower, is_ram) in [("ram0", true), ("zram12", true), ("sda", false)] {
+            let partition = sys.path().join(lower).join("p1");
+            let volume = sys.path().join(format!("dm-on-{lower}"));
+            fs::create_dir_all(&partition).unwrap();
+            fs::create_dir_all(volume.join("slaves")).unwrap();
+            fs::write(partition.join("partition"), "1").unwrap();
+            std::os::unix::fs::symlink(&partition, volume.join("slaves/p1")).unwrap();
+
+            let found = BlockDevice::at(volume).ram_disk().map(|disk| disk.name());
+            assert_eq!(found.as_deref(), is_ram.then_some(lower));
+        }
+    }
 
     #[test]
     fn missing_device_is_not_reported_as_volatile_storage() {

@@ -116,11 +116,9 @@ pub(super) fn identity(options: &Options, findings: &mut Findings) {
 
 /// The kind of this virtual machine, by the names of systemd-detect-virt(1).
 pub(super) fn hypervisor(root: &Root) -> Option<String> {
-    if root.program("systemd-detect-virt").is_some() {
-        return root
-            .query("systemd-detect-virt", &["--vm"])
-            .ok()
-            .map(|answer| answer.0);
+    // It also fails on a physical host. If it has failed for another reason, the kernel's signs decide.
+    if let Ok(answer) = root.query_briefly("systemd-detect-virt", &["--vm"]) {
+        return Some(answer.0);
     }
 
     let has_flag = root

@@ -75,6 +75,10 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
         let (danger, remedy) = if options.is_lease_alone() {
             let danger = format!("the kernel could write to the share {path} after the lease expires");
             (danger, "add --watchdog")
+        } else if mounted::is_fuse_share(share) {
+            let danger =
+                format!("the FUSE daemon of the share {path} can write after the service has stopped");
+            (danger, "use the kernel's client")
         } else {
             let danger = format!("the share {path} is soft-mounted, so writes may outlive the service");
             (danger, "mount it with `hard`")

@@ -68,9 +68,24 @@ impl BlockDevice {
             .is_some_and(|uuid| uuid.starts_with("mpath-"))
     }
 
-    /// The multipath device of which this disk is one path.
+    /// The multipath device of which this disk, or the disk of this partition, is one path.
     pub fn multipath_above(&self) -> Option<Self> {
-        self.holders().find(Self::is_multipath)
+        self.whole_disk().holders().find(Self::is_multipath)
+    }
+
+    /// A RAM disk that this device is, or is built on.
+    pub fn ram_disk(&self) -> Option<Self> {
+        let disk = self.whole_disk();
+        let name = disk.name();
+        if ["ram", "zram"].contains(&name.trim_end_matches(|letter: char| letter.is_ascii_digit())) {
+            return Some(disk);
+        }
+
+        let backing = disk.backing_device().map(Self::of);
+        disk.below()
+            .into_iter()
+            .chain(backing)
+            .find_map(|lower| lower.ram_disk())
     }
 
     /// Whether this is a path of NVMe over Fabrics.

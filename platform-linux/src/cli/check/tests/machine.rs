@@ -38,7 +38,7 @@ fn checks_host_settings() {
         ),
         (
             "hazard virtual-machine: a pause",
-            "put proc/cpuinfo 'flags : hypervisor'",
+            "program systemd-detect-virt 'kill $$'; put proc/cpuinfo 'flags : hypervisor'",
             "rm proc/cpuinfo",
         ),
         ("refusal sysfs: /sys/dev/block", "rm -r sys/dev", "disk sda"),

@@ -117,6 +117,12 @@ fn checks_network_shares() {
             "mounted /home nfs4 ro",
         );
     }
+    host.changes(
+        "hazard network-share: FUSE daemon",
+        HOOKS,
+        "mounted /home fuse.glusterfs rw,user_id=0",
+        "mounted /home fuse.glusterfs rw,user_id=1000",
+    );
 }
 
 #[test]
@@ -173,6 +179,39 @@ fn rejects_data_disk_mounted_at_boot() {
         SERVICE,
         enable,
         "rm -r etc/systemd",
+    );
+}
+
+#[test]
+fn asks_systemd_which_mounts_another_unit_starts() {
+    let host = Host::new();
+    host.sh("mkdir -p run/systemd/system; put etc/fstab '/dev/sdb /srv xfs noauto'");
+    let systemd = |mount: &str, starter: &str| {
+        format!(
+            r#"program systemctl "case \"\$*\" in *.mount*) printf 'Id=a.mount\n\nId=srv.mount\nLoadState=loaded\n\
+FragmentPath=/run/srv.mount\nWhat=/dev/sdb\nWhere=/srv\n{mount}\n';; *) printf 'ActiveState=inactive\n{starter}\n';; esac""#
+        )
+    };
+
+    let pulled = systemd("RequiredBy=backup.service", "UnitFileState=enabled");
+    for harmless in [
+        systemd("RequiredBy=", "UnitFileState=enabled"),
+        systemd("RequiredBy=backup.service", "UnitFileState=disabled"),
+    ] {
+        host.changes("refusal boot_mount: backup.service", SERVICE, &pulled, &harmless);
+    }
+    host.sh(&pulled);
+    host.expect(
+        false,
+        "refusal boot_mount: ",
+        "--fence script:true --disk @/dev/sdb --unit backup.service",
+    );
+
+    host.changes(
+        "warning boot_mount: cannot determine",
+        SERVICE,
+        "program systemctl 'exit 1'",
+        "program systemctl true",
     );
 }
 
