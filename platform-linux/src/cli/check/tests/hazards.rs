@@ -367,16 +367,16 @@ fn fenced_client_checks_its_data_disks() {
     host.sh(NVME);
     let examine =
         |line| crate::setup::examine_client_disks(host.options(line)).map_err(|found| found.message());
-    assert_eq!(examine("--disk @/dev/sdb"), Ok(None));
-    assert_eq!(examine("--disk @/dev/nvme0n1"), Ok(Some(Duration::from_secs(47))));
+    assert_eq!(examine("--disk @/dev/sdb"), Ok(Duration::ZERO));
+    assert_eq!(examine("--disk @/dev/nvme0n1"), Ok(Duration::from_secs(47)));
     assert_eq!(
         examine("--disk @/dev/nvme0n1 --accept-hazard short-io-timeout"),
-        Ok(None)
+        Ok(Duration::ZERO)
     );
 
     // The client does not write to the volume.
     host.sh("fact sda/queue/write_cache 'write back'");
-    assert_eq!(examine("--disk @/dev/sdb"), Ok(None));
+    assert_eq!(examine("--disk @/dev/sdb"), Ok(Duration::ZERO));
     host.sh("fact sdb/queue/write_cache 'write back'");
     assert!(
         examine("--disk @/dev/nvme0n1 --disk @/dev/sdb")
@@ -385,7 +385,7 @@ fn fenced_client_checks_its_data_disks() {
     );
     assert_eq!(
         examine("--disk @/dev/sdb --accept-hazard volatile-cache"),
-        Ok(None)
+        Ok(Duration::ZERO)
     );
 
     host.sh("multipath");
