@@ -113,13 +113,13 @@ pub(super) const fn checkpoint_tag(checkpoint: RootName) -> u32 {
 impl Disk<'_> {
     /// Whether firmware leads this store. With one write at a time, an early checkpoint could not overlap
     /// with the log's writes anyway.
-    const fn defers_checkpoints(&self) -> bool {
+    pub(in crate::store) const fn is_led_by_firmware(&self) -> bool {
         self.context.batch.writes == 1 && self.context.layout.has_small_caches
     }
 
     /// Whether firmware's log is still too short to be worth a checkpoint.
     pub(in crate::store) const fn has_short_log(&self) -> bool {
-        self.defers_checkpoints() && self.log.state.end - self.log.state.from < SHORT_LOG_BLOCKS
+        self.is_led_by_firmware() && self.log.state.end - self.log.state.from < SHORT_LOG_BLOCKS
     }
 
     /// Whether a checkpoint can and should start: the log is long, the noted corrupt page has changed, or
@@ -130,7 +130,7 @@ impl Disk<'_> {
         let layout = &self.context.layout;
 
         // The log is long enough once it has `blocks_max` blocks between its start and `end`.
-        let (end, blocks_max) = if !self.defers_checkpoints() {
+        let (end, blocks_max) = if !self.is_led_by_firmware() {
             (log.end, layout.tail_blocks())
         } else if is_appending && log.end - log.from == layout.ring() {
             // A record must not wait for ever in a full ring.

@@ -1,6 +1,6 @@
 //! The garbage collection policy for MVCC history. `data::gc` removes the rows.
 //!
-//! History is due for collection once a client compacts it, or it exceeds its size limit. *Elastic*
+//! History is due for collection once a client compacts it, or it exceeds its limit. *Elastic*
 //! history has no fixed limit: it fills free space, and yields to puts.
 //!
 //! | free space | history that is protected |
@@ -22,6 +22,10 @@ const RECONNECT_TIME: Duration = Duration::from_secs(10);
 
 /// The minimum interval for recomputing `needed_from` in the background.
 const RECOUNT_PAUSE: Duration = Duration::from_millis(50);
+
+/// The most revisions that a leader in firmware keeps. Each may leave a tombstone, over which a listing must pass, so
+/// a limit in bytes alone would make listings slower on a larger volume.
+const FIRMWARE_REVISIONS_MAX: u64 = 1024;
 
 /// The value bytes that one page stores: four chunks, less their share of the inner pages.
 const VALUE_BYTES_PER_PAGE: u32 = 3700;
@@ -62,8 +66,9 @@ impl Engine<'_> {
     }
 
     /// Like `due_below`, for a given size limit.
-    const fn due_for_size(&self, bytes_max: u64) -> u64 {
-        if self.counters.history_bytes > bytes_max {
+    fn due_for_size(&self, bytes_max: u64) -> u64 {
+        let is_long = self.counters.revision > self.counters.oldest() + FIRMWARE_REVISIONS_MAX;
+        if self.counters.history_bytes > bytes_max || (is_long && self.disk.is_led_by_firmware()) {
             self.counters.revision + 1
         } else {
             self.counters.compacted

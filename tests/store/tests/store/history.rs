@@ -129,3 +129,31 @@ fn large_put_succeeds_after_delete_that_fills_store() {
     assert_eq!(call.result, Some(Ok(())));
     assert_eq!(call.lines, ["done 2700 false", "done 1 false"]);
 }
+
+/// Each deletion leaves a tombstone before the first entry, until its history is collected.
+#[test]
+fn firmware_lists_a_queue_with_as_many_reads_on_any_volume() {
+    let reads = [4 << 20, 32 << 20].map(|volume_bytes: u64| {
+        let layout = Layout::plan_for(volume_bytes / 4096, 2_000).unwrap();
+        let mut world = World::new(1, layout, Machine::SMALLEST, 1);
+        let entry = |number: u32| format!("events/{number:0100}").into_bytes();
+        for number in 20..3_000 {
+            put(&mut world, &entry(number), b"an event");
+            let oldest = entry(number - 20);
+            let delete = Op::Delete {
+                keys: Keys::One(&oldest),
+                previous: false,
+            };
+            world.execute(0, &Request::of(&[delete]));
+        }
+
+        // A new leader has an empty cache.
+        world.stop_cleanly();
+        world.run_for(Duration::from_secs(11));
+        let before = world.device.reads;
+        let list = Op::Range(Range::of(Keys::Prefix(b"events/")));
+        assert_eq!(world.execute(0, &Request::of(&[list])).lines.len(), 21);
+        world.device.reads - before
+    });
+    assert!(reads[1] <= reads[0] + reads[0] / 4, "{reads:?}");
+}
