@@ -38,6 +38,8 @@ pub(super) struct Conn {
     pub(super) stream: TcpStream,
     /// Whether the TCP handshake is in progress.
     pub(super) connecting: bool,
+    /// Whether the socket is registered for writability.
+    pub(super) is_polled_for_space: bool,
     input: Vec<u8>,
     output: Vec<u8>,
     /// Whether the socket may have more to read. Readiness is edge-triggered, so it must be remembered.
@@ -79,6 +81,7 @@ impl Conn {
         Self {
             stream,
             connecting,
+            is_polled_for_space: connecting,
             input: Vec::new(),
             output: Vec::new(),
             readable: true,
@@ -96,6 +99,10 @@ impl Conn {
     pub(super) fn set_readable(&mut self, peer_closed: bool) {
         self.readable = true;
         self.peer_closed |= peer_closed;
+    }
+
+    pub(super) const fn awaits_space(&self) -> bool {
+        self.connecting || self.is_full
     }
 
     const fn input_bytes_max(&self) -> usize {

@@ -197,8 +197,8 @@ impl Net {
     }
 
     fn add(&mut self, id: ConnId, mut stream: TcpStream, connecting: bool) -> io::Result<()> {
-        let interest = Interest::READABLE | Interest::WRITABLE;
-        self.registry.register(&mut stream, token_of(id), interest)?;
+        self.registry
+            .register(&mut stream, token_of(id), interest(connecting))?;
         self.conns.insert(id, Conn::new(id, stream, connecting));
         Ok(())
     }
@@ -277,6 +277,16 @@ impl Net {
         conn.flush();
         if conn.take_unblocked() || conn.has_work() {
             self.to_read.push(id);
+        }
+
+        let awaits_space = conn.awaits_space();
+        if std::mem::replace(&mut conn.is_polled_for_space, awaits_space) != awaits_space {
+            let changed = self
+                .registry
+                .reregister(&mut conn.stream, token_of(id), interest(awaits_space));
+            if changed.is_err() {
+                self.close_and_notify(id);
+            }
         }
     }
 
@@ -481,6 +491,15 @@ impl Net {
             .into_iter()
             .flatten()
             .min()
+    }
+}
+
+/// A Unix socket that is polled for space wakes its writer at each read of the peer.
+const fn interest(awaits_space: bool) -> Interest {
+    if awaits_space {
+        Interest::READABLE.add(Interest::WRITABLE)
+    } else {
+        Interest::READABLE
     }
 }
 
