@@ -50,6 +50,9 @@ use crate::{clock, entropy};
 /// Delay before a failed heartbeat is retried.
 const BEAT_RETRY: Duration = Duration::from_millis(10);
 
+/// How long a successor usually takes to serve. Until the former leader has found it, no standby is ready.
+const SUCCESSION_TIME: Duration = Duration::from_secs(1);
+
 /// A liveness callback and its interval. If it returns `false`, it is retried shortly.
 pub(crate) type Heartbeat = (Duration, Box<dyn FnMut() -> bool>);
 
@@ -215,6 +218,7 @@ impl<S: Service> Host<S> {
             write_time_max,
             longest_write_time: write_time_max,
             awaits_drain: false,
+            expects_successor_until: Instant(0),
             device_is_gone: false,
             rejoin: Rejoin::default(),
             guard,
@@ -398,6 +402,9 @@ impl Platform for Driver<'_> {
         match event {
             Event::Connected { server, .. } => self.system.tasks.connected(server),
             Event::Unmounted(how) => self.system.ended = Some(how),
+            Event::StoppedServing { .. } => {
+                self.system.expects_successor_until = clock::now() + SUCCESSION_TIME
+            }
             _ => {}
         }
         self.system.waits.handle_event(&event);
@@ -534,6 +541,7 @@ impl<'a> Driver<'a> {
 
         let steered_at = self.run_extension(extension, mount);
         self.system.apply_boot_wait(mount);
+        self.system.seek_successor(mount);
         if let Some(mirror) = &mut self.system.mirror {
             mirror.turn(mount);
         } else if let (Some(finder), Some((leader, _))) = (&self.system.finder, mount.connected_to()) {

@@ -123,6 +123,8 @@ pub(super) struct System {
     pub(super) longest_write_time: Duration,
     /// The most recently fenced leader may still have a write in flight.
     pub(super) awaits_drain: bool,
+    /// Until then, a former leader looks for its successor at short intervals.
+    pub(super) expects_successor_until: Instant,
     /// A request has failed, and the device's size was 0.
     pub(super) device_is_gone: bool,
     pub(super) rejoin: Rejoin,
@@ -247,6 +249,17 @@ impl System {
             wait.end(mount);
         } else if let Some(wait) = &self.boot_wait {
             wait.hold(now, mount);
+        }
+    }
+
+    pub(super) fn seek_successor<M: Memory, S: Service>(&self, mount: &mut Mount<M, S>) {
+        if mount.connected_to().is_some() || self.applied_command != Order::Stay {
+            return;
+        }
+
+        let now = clock::now();
+        if now < self.expects_successor_until {
+            mount.expect_server(now);
         }
     }
 
