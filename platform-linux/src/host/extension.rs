@@ -40,6 +40,18 @@ pub(crate) struct Steering {
     pub next_turn: Option<Instant>,
 }
 
+impl Steering {
+    /// The decisions that apply until the next turn.
+    pub(super) fn lasting(&self) -> Self {
+        Self {
+            course: self.course,
+            stamp_check: self.stamp_check.clone(),
+            delays_unmount: self.delays_unmount,
+            ..Self::default()
+        }
+    }
+}
+
 /// An event loop extension, which can send requests through the mount and chooses the [`ServicePolicy`]. No
 /// method may block.
 pub(crate) trait LoopExtension<S> {

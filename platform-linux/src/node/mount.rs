@@ -20,7 +20,7 @@ use crate::application::shutdown;
 use crate::disk::{Access, Stack};
 use crate::host::{
     BootWait, ExtensionPair, HeapMemory, Heartbeat, Host, HostEvent, HostOptions, MirrorOptions, Notice,
-    Order, StoreNews, with_store,
+    Order, Paced, StoreNews, with_store,
 };
 use crate::offline::Volume;
 use crate::offline::reserved::application_label;
@@ -346,7 +346,7 @@ impl Node {
             .as_mut()
             .map(|health| VoterExtension { health, member });
         let mut controller = ExtensionPair(self.carried.write_times.as_mut(), monitors.as_mut());
-        let ended = host.run_steered(&mut StoreNews::new(&mut controller), on_event);
+        let ended = host.run_steered(&mut StoreNews::new(&mut Paced::new(&mut controller)), on_event);
         self.carried.ending = host.program_ending().or(self.carried.ending);
         let how = ended.map_err(failed("cannot wait for events"))?;
 
