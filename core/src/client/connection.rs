@@ -13,6 +13,7 @@ use crate::platform::detection::Detection;
 use crate::platform::event::{Event, Fault};
 use crate::platform::time::{Duration, Instant};
 use crate::session::Violation;
+use crate::session::handshake::own_offer;
 use crate::session::handshake::{Broken, Heard, Initiator, KeyPair, Secret};
 use crate::superblock::SuperView;
 
@@ -52,6 +53,9 @@ pub(super) struct Connection {
     /// Store traffic (see `stream`) has begun on this connection.
     #[cfg(feature = "store")]
     pub(super) has_stream: bool,
+    /// The server has announced more than 64 request slots.
+    #[cfg(feature = "store-large")]
+    pub(super) has_wide_lanes: bool,
 }
 
 impl Connection {
@@ -72,6 +76,8 @@ impl Connection {
             greeted_leaving: false,
             #[cfg(feature = "store")]
             has_stream: false,
+            #[cfg(feature = "store-large")]
+            has_wide_lanes: false,
         }
     }
 
@@ -82,7 +88,7 @@ impl Connection {
             ..Self::new(now)
         };
         if !local {
-            self.channel = Initiator::new(Offer::OURS);
+            self.channel = Initiator::new(own_offer());
         }
     }
 
@@ -169,6 +175,10 @@ impl Client {
         #[cfg(feature = "store")]
         {
             self.requests.withholds_admin = offer.features & Offer::NO_ADMIN != 0;
+        }
+        #[cfg(feature = "store-large")]
+        {
+            self.connection.has_wide_lanes = offer.features & Offer::WIDE_LANES != 0;
         }
         if Offer::OURS.agree(offer).is_some() {
             return;

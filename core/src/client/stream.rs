@@ -17,6 +17,11 @@ impl Client {
         }
     }
 
+    #[cfg(feature = "store-large")]
+    pub(crate) fn server_has_wide_lanes(&self) -> Option<bool> {
+        self.stream_conn().map(|_| self.connection.has_wide_lanes)
+    }
+
     /// Writes the caller's next frame for [`stream_conn`](Self::stream_conn), and returns its length.
     pub(crate) fn transmit_stream(
         &mut self,

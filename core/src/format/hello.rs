@@ -105,11 +105,19 @@ impl Offer {
     /// A server's feature bit: its service commands belong to an application, and are not admin commands.
     pub(crate) const NO_ADMIN: u16 = 1;
 
-    /// The offer of such a server.
-    pub(crate) const WITHOUT_ADMIN: Self = Self {
-        features: Self::NO_ADMIN,
-        ..Self::OURS
-    };
+    /// A server's feature bit: its store has more than 64 request slots for each client.
+    pub(crate) const WIDE_LANES: u16 = 2;
+
+    /// A feature bit: if both sides have it, frames are encrypted with AES-256-GCM.
+    pub(crate) const AES_GCM: u16 = 4;
+
+    /// This offer, with these features if `has_them`.
+    pub(crate) const fn with(self, features: u16, has_them: bool) -> Self {
+        Self {
+            features: self.features | if has_them { features } else { 0 },
+            ..self
+        }
+    }
 
     /// The version and features that both speak; `None` if the two cannot talk.
     #[doc(hidden)]

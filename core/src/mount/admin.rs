@@ -21,6 +21,13 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.connected_to().is_some() && self.client.requests.withholds_admin
     }
 
+    /// Whether the leader has announced more than 64 request slots for each client. `None` without a leader.
+    #[doc(hidden)]
+    #[cfg(feature = "store-large")]
+    pub fn leader_has_wide_lanes(&self) -> Option<bool> {
+        self.client.server_has_wide_lanes()
+    }
+
     /// Whether this node has begun to [`unmount`](Self::unmount), and so submits no more requests.
     #[doc(hidden)]
     pub fn is_unmounting(&self) -> bool {

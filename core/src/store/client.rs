@@ -4,7 +4,8 @@
 //! client resends every open request with the same ticket and its last resume mark. The leader
 //! deduplicates it (S6), and continues the response where it broke off.
 
-use super::limits::{LANES_MAX, SERVES_LARGE};
+use super::lane_set::LaneSet;
+use super::limits::{LANES_MAX, SERVES_LARGE, WIDE_LANES_MAX};
 use super::protocol::bytes::Input;
 use super::protocol::frames::{
     ACCEPTS_UNFINISHED_IMPORT, ClientFrame, PART_BYTES, ResumeMark, ServerFrame, TAKES_BARE_ITEMS,
@@ -63,10 +64,12 @@ pub struct Client<A, const LANES: usize> {
     /// The application.
     pub application: A,
     lanes: [LaneState; LANES],
-    /// One bit for each lane that may have a frame to send.
-    due: u64,
+    /// The lanes that may have a frame to send.
+    due: LaneSet,
     /// Round-robin position among the lanes.
-    next: u32,
+    next: u8,
+    /// The leader of this connection is known to have wide lanes. Any other would drop the connection.
+    has_wide_lanes: bool,
     session: Session,
     /// The greeting frame was sent on this connection.
     has_greeted: bool,
@@ -124,12 +127,13 @@ struct LaneState {
 impl<A: Application, const LANES: usize> Client<A, LANES> {
     /// A client whose lanes are all free.
     pub const fn new(application: A) -> Self {
-        const { assert!(LANES <= LANES_MAX) };
+        const { assert!(LANES <= WIDE_LANES_MAX) };
         Self {
             application,
             lanes: [LaneState::FREE; LANES],
-            due: 0,
+            due: LaneSet::EMPTY,
             next: 0,
+            has_wide_lanes: false,
             session: Session::Unopened,
             has_greeted: false,
             announces_long_keys: false,
@@ -152,7 +156,42 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
 
     /// A lane without a request.
     pub fn free_lane(&self) -> Option<Lane> {
-        (0..LANES as u8).map(Lane).find(|&lane| !self.is_busy(lane))
+        self.free_lanes().next()
+    }
+
+    /// The lanes without a request that the leader is known to have.
+    #[doc(hidden)]
+    pub fn free_lanes(&self) -> impl Iterator<Item = Lane> {
+        let lanes = (0..LANES as u8)
+            .map(Lane)
+            .take_while(|&lane| self.may_send_on(lane));
+        lanes.filter(|&lane| !self.is_busy(lane))
+    }
+
+    /// Tells whether the connected leader has wide lanes. Each new connection holds them back until this call.
+    /// Returns whether they have just been opened, so that a turn is due.
+    ///
+    /// Without them, their requests fail as [`Failure::NoStore`]. An earlier leader may have applied one, and no
+    /// leader would recognize it on another lane (S6).
+    #[doc(hidden)]
+    pub fn set_wide_lanes(&mut self, leader_has_them: bool) -> bool {
+        if self.has_wide_lanes && leader_has_them {
+            return false;
+        }
+
+        self.has_wide_lanes = leader_has_them;
+        for lane in (LANES_MAX as u8..LANES as u8).map(Lane) {
+            if leader_has_them {
+                self.touch_lane(lane);
+            } else if self.is_busy(lane) {
+                self.end(lane, Err(Failure::NoStore));
+            }
+        }
+        leader_has_them
+    }
+
+    const fn may_send_on(&self, lane: Lane) -> bool {
+        LANES <= LANES_MAX || self.has_wide_lanes || (lane.0 as usize) < LANES_MAX
     }
 
     /// Whether this lane has an outstanding request.
@@ -200,7 +239,7 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
     /// Returns a lane's state, and marks the lane as possibly having a frame to send.
     fn touch_lane(&mut self, lane: Lane) -> &mut LaneState {
         let state = &mut self.lanes[usize::from(lane.0)];
-        self.due |= 1 << lane.0;
+        self.due.insert(lane.0);
         state
     }
 
@@ -307,6 +346,9 @@ impl LaneState {
 impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
     fn begin_stream(&mut self) {
         self.has_greeted = false;
+        if LANES > LANES_MAX {
+            self.has_wide_lanes = false;
+        }
         // A factory reset ends all sessions, and then closes the connections. If the next write relied on the old
         // session and lost its connection too, its outcome would be unknown. A session that still exists is kept.
         if self.renews_sessions {
@@ -341,9 +383,11 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
             return Some(ACCEPTS_UNFINISHED_IMPORT.encode(0, frame));
         }
 
-        while self.due != 0 {
-            // The first due lane from `next` on, wrapping around.
-            let lane = (self.next + self.due.rotate_right(self.next).trailing_zeros()) % u64::BITS;
+        while let Some(lane) = self.due.first_from(self.next) {
+            if !self.may_send_on(Lane(lane)) {
+                self.due.remove(lane);
+                continue;
+            }
             if self.lanes[lane as usize].is_busy && !core::mem::replace(&mut self.has_greeted, true) {
                 self.announces_long_keys = self.application.takes_long_keys();
                 self.announces_bare_items = self.application.takes_bare_items();
@@ -351,13 +395,13 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
                 return Some(ClientFrame::Greeting.encode(0, frame));
             }
 
-            let request = || self.application.request(Lane(lane as u8));
+            let request = || self.application.request(Lane(lane));
             if let Some(outgoing) = self.lanes[lane as usize].next_frame(self.session, request) {
                 // A lane in a burst keeps its turn. Otherwise the next lane gets it.
-                self.next = lane + u32::from(!self.is_in_burst(Lane(lane as u8)));
-                return Some(outgoing.encode(lane as u8, frame));
+                self.next = lane + u8::from(!self.is_in_burst(Lane(lane)));
+                return Some(outgoing.encode(lane, frame));
             }
-            self.due &= !(1 << lane);
+            self.due.remove(lane);
         }
         None
     }

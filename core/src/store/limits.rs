@@ -95,6 +95,9 @@ pub const IMPORT_SLOT: u8 = 3;
 /// The most requests that one mount can have in flight. Each takes a request slot, called a *lane*.
 pub const LANES_MAX: usize = 64;
 
+/// The lanes of a leader that announces *wide lanes*, which are those from [`LANES_MAX`] on. Firmware has none.
+pub const WIDE_LANES_MAX: usize = if SERVES_LARGE { u8::MAX as usize } else { LANES_MAX };
+
 /// Pages of the largest store: 32 GiB. Each checkpoint writes one bit for each page.
 pub const PAGES_LIMIT: u32 = 1 << 23;
 
@@ -168,9 +171,8 @@ pub type Block = [u8; BLOCK_BYTES];
 const _: () = assert!(LARGE_REQUEST_BYTES_LIMIT / CHUNK_BYTES < u16::MAX as usize);
 // A transfer's tag is a `u8`, and the tags of page reads must leave room for the others.
 const _: () = assert!(2 * READS_LIMIT <= u8::MAX as usize);
-// A stamp encodes an operation's index in 7 bits, or in 15 in format 4. A set of lanes fits a `u64`.
-const _: () =
-    assert!(LIST_LENGTH_MAX <= 1 << 7 && LARGE_LIST_LENGTH_MAX <= 1 << 15 && LANES_MAX <= u64::BITS as usize);
+// A stamp encodes an operation's index in 7 bits, or in 15 in format 4.
+const _: () = assert!(LIST_LENGTH_MAX <= 1 << 7 && LARGE_LIST_LENGTH_MAX <= 1 << 15);
 const _: () = assert!(
     CACHE_PAGES_MIN > 3 * DEPTH_LIMIT,
     "a path, its copies and its splits"

@@ -88,6 +88,7 @@ mod counters;
 mod data;
 mod disk;
 mod growth;
+mod lane_set;
 mod large_only;
 mod ledger;
 mod limits;
@@ -116,6 +117,8 @@ pub use client::{Application, Client, Lane};
 pub use disk::{HeadBlock, RootSummary};
 pub use disk::{Layout, NewStore, SeatHolder, SeatNumber};
 pub use growth::{Dimensions, GrowthRefusal};
+#[doc(hidden)]
+pub use limits::WIDE_LANES_MAX;
 pub use limits::{
     Block, CACHE_PAGES_MIN, CALLS_MIN, IMPORT_SLOT, KEY_BYTES_MAX, LANES_MAX, LARGE_KEY_BYTES_MAX,
     LARGE_LIST_LENGTH_MAX, LARGE_REQUEST_BYTES_LIMIT, LIST_LENGTH_MAX, LOG_BLOCKS_MIN, LONG_KEY_CALL_BYTES,

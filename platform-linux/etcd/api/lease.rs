@@ -60,7 +60,7 @@ pub(crate) async fn grant(caller: &Caller, request: GrantRequest) -> Result<Leas
             context.rights().demand_authenticated()?;
             caller
                 .store()
-                .extension(context.caller.requester(), Lanes::Ordinary, grant)
+                .extension(context.caller.requester(), Lanes::ShortWrite, grant)
                 .await
         })
         .await?;
@@ -116,7 +116,7 @@ pub(crate) async fn revoke(caller: &Caller, request: LeaseName) -> Result<Done> 
         demand_keys(&context, Lanes::Ordinary, id, Right::Write).await?;
         caller
             .store()
-            .control(context.caller.requester(), Lanes::Ordinary, Control::Revoke(id))
+            .control(context.caller.requester(), Lanes::ShortWrite, Control::Revoke(id))
             .await
     })
     .await?;

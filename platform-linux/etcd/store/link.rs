@@ -172,6 +172,10 @@ impl Link {
         Some((connection.own_lease(), connection.server()?))
     }
 
+    pub(super) fn has_wide_lanes(&self) -> bool {
+        self.connection.borrow().has_wide_lanes()
+    }
+
     pub(crate) fn has_leader(&self) -> bool {
         self.leader().is_some()
     }

@@ -5,7 +5,8 @@
 //! *stamp*, the metadata version that authorized it, and fails if that is stale.
 //!
 //! Of the connection's 64 request slots, 1 serves the change feed, 8 lagging watches, and 7 keep-alives and
-//! health checks. Other requests share the remaining 48, for which keep-alives also queue.
+//! health checks. Other requests share the remaining 48, for which keep-alives also queue. A leader with *wide
+//! lanes* has 191 more. Only short writes use those, because each read in flight may hold megabytes.
 
 mod alarms;
 mod bookmarks;
@@ -29,7 +30,7 @@ use bulk::{BulkQueues, ReadTurn};
 use gets::Gets;
 pub(crate) use link::Link;
 use meters::{Meters, Proposal, Stopwatch};
-use ostrakon_core::store::LANES_MAX;
+use ostrakon_core::store::{LANES_MAX, WIDE_LANES_MAX};
 use ostrakon_linux::gateway_support::Limit;
 use ostrakon_linux::kv::{
     self, Answer, Connection, Control, Entry, Extension, Failure, Keys, Op, Part, Range, Request,
@@ -48,6 +49,9 @@ use crate::proto::KeyValue;
 const URGENT_LANES: usize = 7;
 const CATCH_UP_LANES: usize = 8;
 
+/// The longest request for [`Lanes::ShortWrite`]. All of them together fit the leader's spare request memory.
+const SHORT_WRITE_BYTES: usize = 8 << 10;
+
 // One lane is reserved for the change feed.
 const _: () = assert!(ORDINARY_LANES + URGENT_LANES + CATCH_UP_LANES + 1 == LANES_MAX);
 
@@ -55,6 +59,8 @@ const _: () = assert!(ORDINARY_LANES + URGENT_LANES + CATCH_UP_LANES + 1 == LANE
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Lanes {
     Ordinary,
+    /// Takes an ordinary lane or a wide one, so that more writes share a slow disk's log write.
+    ShortWrite,
     /// For keep-alives and health checks, which must not wait behind a backlog.
     Urgent,
     /// For the history scans of lagging watches.
@@ -67,8 +73,9 @@ pub(crate) enum Lanes {
 pub(crate) struct Store {
     pub(crate) link: Link,
     pub(crate) meters: Meters,
-    /// This and the next two semaphores count the free lanes of each pool.
+    /// This and the next three semaphores count the free lanes of each pool.
     ordinary: Semaphore,
+    wide: Semaphore,
     urgent: Semaphore,
     catch_up: Semaphore,
     bulk: BulkQueues,
@@ -161,6 +168,7 @@ impl Store {
             link,
             meters: Meters::default(),
             ordinary: Semaphore::new(ORDINARY_LANES),
+            wide: Semaphore::new(WIDE_LANES_MAX - LANES_MAX),
             urgent: Semaphore::new(URGENT_LANES),
             catch_up: Semaphore::new(CATCH_UP_LANES),
             bulk: BulkQueues::new(),
@@ -197,7 +205,13 @@ impl Store {
             ]
         };
         match lanes {
-            Lanes::Ordinary => ordinary.await,
+            Lanes::ShortWrite if self.link.has_wide_lanes() => tokio::select! {
+                biased;
+                // Wide lanes come first, so that the ordinary ones stay free for reads.
+                wide = self.wide.acquire() => [wide.ok(), None],
+                permits = ordinary => permits,
+            },
+            Lanes::Ordinary | Lanes::ShortWrite => ordinary.await,
             Lanes::Urgent => tokio::select! {
                 biased;
                 permits = ordinary => permits,
@@ -301,6 +315,11 @@ impl Store {
         };
         let bytes = encoded_bytes(&request);
         let account = requester.account;
+        let lanes = if proposal.is_some() && bytes <= SHORT_WRITE_BYTES {
+            Lanes::ShortWrite
+        } else {
+            Lanes::Ordinary
+        };
 
         // Only a few large reads may run at once, but a read's size is not known in advance. So a read that
         // becomes too large is cancelled, waits for its turn, and is sent again.
@@ -308,7 +327,7 @@ impl Store {
         let reply = loop {
             let copy_permit: Option<SemaphorePermit<'_>> = self.bulk.admit_request(bytes).await;
             let in_flight: InFlight<'_> = self
-                .begin_stamped(requester, Lanes::Ordinary, StoreRequest::Request(&request))
+                .begin_stamped(requester, lanes, StoreRequest::Request(&request))
                 .await?;
             self.meters.traffic.sent_bytes.add(bytes);
 

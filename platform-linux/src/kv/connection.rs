@@ -41,6 +41,8 @@ pub(super) struct SharedState {
     ended: OnceLock<Error>,
     leader: Mutex<Option<Ballot>>,
     is_turn_due: AtomicBool,
+    /// Whether the last leader had more than `LANES_MAX` request slots, and this connection uses them.
+    pub(super) has_wide_lanes: AtomicBool,
     /// The task that drives the event loop, if that has no thread of its own.
     task: Mutex<Option<Waker>>,
 }
@@ -155,12 +157,20 @@ impl Connection {
     /// As [`open`](Self::open).
     #[doc(hidden)]
     pub fn open_for_gateway(device: &Path) -> Result<(Self, PolledMount), Error> {
-        Self::start(
+        let (connection, mut mount) = Self::start(
             TimeoutScope::Leader,
             PartialKeys::Accepted,
             device,
             std::time::Duration::MAX,
-        )
+        )?;
+        mount.use_wide_lanes();
+        Ok((connection, mount))
+    }
+
+    /// Whether the gateway can have more than `LANES_MAX` requests in flight.
+    #[doc(hidden)]
+    pub fn has_wide_lanes(&self) -> bool {
+        self.shared.has_wide_lanes.load(Ordering::Relaxed)
     }
 
     fn open_for(
@@ -195,6 +205,7 @@ impl Connection {
             device: volume.mirror().is_none().then(|| device.to_owned()),
             space_check: None,
             next_lane: Lane(0),
+            uses_wide_lanes: false,
         };
 
         let mut options = HostOptions::client(volume, shared.orders.clone()).map_err(Error::system)?;

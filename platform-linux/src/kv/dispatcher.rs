@@ -5,6 +5,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
 use std::thread::JoinHandle;
 
@@ -13,7 +14,7 @@ use ostrakon_core::mount::Mount;
 use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::time::{Duration, Instant, earliest};
 use ostrakon_core::store::{
-    Application, Client, Failure, Item, LANES_MAX, Lane, Piece, REQUEST_BYTES_LIMIT, Request, Role,
+    Application, Client, Failure, Item, Lane, Piece, REQUEST_BYTES_LIMIT, Request, Role, WIDE_LANES_MAX,
     WithStreams,
 };
 
@@ -25,7 +26,7 @@ use crate::host::{HeapMemory, HostEvent, LoopExtension, Order, Steering};
 use crate::offline::allocation::lacks_space;
 
 /// The service of a node that is only a store client, and never leads.
-pub(super) type Caller = WithStreams<NoService, (), Client<Calls, LANES_MAX>>;
+pub(super) type Caller = WithStreams<NoService, (), Client<Calls, WIDE_LANES_MAX>>;
 
 /// Whether a connection may use the keys and leases of an unfinished import.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,7 +39,7 @@ pub(crate) enum PartialKeys {
 
 pub(super) fn caller(partial_keys: PartialKeys) -> Caller {
     let calls = Calls {
-        lanes: [const { None }; LANES_MAX],
+        lanes: Vec::new(),
         partial_keys,
     };
     WithStreams {
@@ -150,14 +151,18 @@ fn entry(item: &Item<'_>, long_key: Vec<u8>) -> Entry {
 
 /// The application of core's store client.
 pub(super) struct Calls {
-    /// The call of each busy lane.
-    lanes: [Option<Call>; LANES_MAX],
+    /// The call of each busy lane. Each turn visits all of these, so they end soon after the last busy one.
+    lanes: Vec<Option<Call>>,
     partial_keys: PartialKeys,
 }
 
 impl Calls {
     fn on(&mut self, lane: Lane) -> &mut Option<Call> {
-        &mut self.lanes[usize::from(lane.0)]
+        let index = usize::from(lane.0);
+        if index >= self.lanes.len() {
+            self.lanes.resize_with(index + 1, || None);
+        }
+        &mut self.lanes[index]
     }
 
     /// Whether any call waits for the leader, rather than for its reader.
@@ -168,9 +173,8 @@ impl Calls {
 
 impl Application for Calls {
     fn request(&self, lane: Lane) -> &[u8] {
-        self.lanes[usize::from(lane.0)]
-            .as_ref()
-            .map_or(&[], |call| &call.request)
+        let call = self.lanes.get(usize::from(lane.0)).and_then(Option::as_ref);
+        call.map_or(&[], |call| &call.request)
     }
 
     fn piece(&mut self, lane: Lane, piece: Piece<'_>) {
@@ -234,6 +238,8 @@ pub(super) struct Dispatcher {
     pub(super) space_check: Option<JoinHandle<()>>,
     /// The lane after that of the latest call.
     pub(super) next_lane: Lane,
+    /// Only the gateway does, because a failover to a leader without them fails their requests.
+    pub(super) uses_wide_lanes: bool,
 }
 
 impl Dispatcher {
@@ -262,7 +268,7 @@ impl Dispatcher {
 
     /// Sends an empty transaction when all watches are idle, to distinguish a quiet store from a hung
     /// leader. Returns when to run again.
-    fn probe(&self, now: Instant, client: &mut Client<Calls, LANES_MAX>) -> Option<Instant> {
+    fn probe(&self, now: Instant, client: &mut Client<Calls, WIDE_LANES_MAX>) -> Option<Instant> {
         let watches = client.application.lanes.iter().flatten();
         let due =
             watches.filter_map(|call| call.idle_since).max()? + Duration(self.timeout.0 / PROBES_PER_TIMEOUT);
@@ -300,7 +306,7 @@ impl Dispatcher {
 
 /// Starts queued calls on free lanes. Returns whether it started any.
 pub(super) fn begin_queued(
-    client: &mut Client<Calls, LANES_MAX>,
+    client: &mut Client<Calls, WIDE_LANES_MAX>,
     waiting: &Receiver<Call>,
     next_lane: &mut Lane,
 ) -> bool {
@@ -313,15 +319,12 @@ pub(super) fn begin_queued(
 /// The client sends its lanes round-robin, so the calls get them in that order, from `next_lane` on. Nothing
 /// guarantees the order, but an import must resend each transaction that overtakes its predecessor.
 fn begin_in_order(
-    client: &mut Client<Calls, LANES_MAX>,
+    client: &mut Client<Calls, WIDE_LANES_MAX>,
     calls: impl Iterator<Item = Call>,
     next_lane: &mut Lane,
 ) -> bool {
-    let free = (0..LANES_MAX as u8)
-        .map(Lane)
-        .filter(|&lane| !client.is_busy(lane));
-    // `free` comes first, so that `zip` takes no call from the queue unless it has a lane for it.
-    let (mut lanes, calls): (Vec<_>, Vec<_>) = free.zip(calls).unzip();
+    // The lanes come first, so that `zip` takes no call from the queue unless it has a lane for it.
+    let (mut lanes, calls): (Vec<_>, Vec<_>) = client.free_lanes().zip(calls).unzip();
     // The round-robin reaches the lanes below `next_lane` last, so they get the last calls.
     let sent_last = lanes.partition_point(|lane| lane < next_lane);
     lanes.rotate_left(sent_last);
@@ -335,9 +338,12 @@ fn begin_in_order(
 }
 
 /// Like [`deliver_to_reader`], for all lanes.
-pub(super) fn deliver_to_readers(client: &mut Client<Calls, LANES_MAX>) -> bool {
+pub(super) fn deliver_to_readers(client: &mut Client<Calls, WIDE_LANES_MAX>) -> bool {
+    let lanes = &mut client.application.lanes;
+    while lanes.pop_if(|call| call.is_none()).is_some() {}
+
     let mut has_changed = false;
-    for lane in (0..LANES_MAX as u8).map(Lane) {
+    for lane in (0..lanes.len() as u8).map(Lane) {
         has_changed |= deliver_to_reader(client, lane);
     }
     has_changed
@@ -345,7 +351,7 @@ pub(super) fn deliver_to_readers(client: &mut Client<Calls, LANES_MAX>) -> bool 
 
 /// Delivers a call's new parts, and cancels, pauses or resumes it to match its reader. Returns whether it
 /// did one of these three.
-fn deliver_to_reader(client: &mut Client<Calls, LANES_MAX>, lane: Lane) -> bool {
+fn deliver_to_reader(client: &mut Client<Calls, WIDE_LANES_MAX>, lane: Lane) -> bool {
     let Some(call) = client.application.on(lane) else {
         return false;
     };
@@ -386,8 +392,15 @@ impl LoopExtension<Caller> for Dispatcher {
             mount.expect_server(now);
         }
 
+        let has_wide_lanes = mount.leader_has_wide_lanes().filter(|_| self.uses_wide_lanes);
         let client = &mut mount.service().caller;
         let mut is_due = deliver_to_readers(client);
+        if let Some(has_wide_lanes) = has_wide_lanes {
+            self.shared
+                .has_wide_lanes
+                .store(has_wide_lanes, Ordering::Relaxed);
+            is_due |= client.set_wide_lanes(has_wide_lanes);
+        }
         is_due |= self.shared.orders.standing() == Order::Stay
             && begin_queued(client, &self.waiting, &mut self.next_lane);
 
@@ -412,7 +425,7 @@ impl LoopExtension<Caller> for Dispatcher {
 #[cfg(test)]
 mod tests {
     use ostrakon_core::server::stream::{Caller as _, FrameBuffer};
-    use ostrakon_core::store::Op;
+    use ostrakon_core::store::{LANES_MAX, Op};
 
     use super::*;
 

@@ -38,6 +38,10 @@ impl PolledMount {
         }
     }
 
+    pub(super) const fn use_wide_lanes(&mut self) {
+        self.dispatcher.uses_wide_lanes = true;
+    }
+
     /// Drains the descriptor's pending events. It becomes readable again only when more arrive.
     pub fn take_input(&mut self) {
         self.wait_for_input(Duration::ZERO);

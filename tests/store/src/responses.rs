@@ -1,9 +1,14 @@
 //! Collects a client's responses as lines of text.
 
+use std::collections::BTreeMap;
+
 use ostrakon_core::store::*;
 
 /// The request slots of each client.
-pub const LANES: usize = 3;
+pub const LANES: usize = LANES_MAX + 2;
+
+/// The slots that a client uses. The last one is a wide lane.
+pub const USED_LANES: [Lane; 3] = [Lane(0), Lane(1), Lane(LANES as u8 - 1)];
 
 /// A piece of a response, as text. The value of an item is reassembled.
 pub type Line = String;
@@ -105,7 +110,7 @@ pub struct Calls {
     /// Every call so far, oldest first.
     pub all: Vec<Call>,
     /// The index in `all` of each request slot's latest call.
-    pub on_lane: [usize; LANES],
+    pub on_lane: BTreeMap<Lane, usize>,
     /// The highest revision that a response has shown.
     pub seen: u64,
     /// Whether the client accepts format 4's long keys.
@@ -116,11 +121,11 @@ pub struct Calls {
 
 impl Application for Calls {
     fn request(&self, lane: Lane) -> &[u8] {
-        &self.all[self.on_lane[usize::from(lane.0)]].request
+        &self.all[self.on_lane[&lane]].request
     }
 
     fn piece(&mut self, lane: Lane, piece: Piece<'_>) {
-        let call = &mut self.all[self.on_lane[usize::from(lane.0)]];
+        let call = &mut self.all[self.on_lane[&lane]];
         assert!(
             call.partial.is_none() || matches!(piece, Piece::Value(_) | Piece::Lost(_)),
             "a value is cut"
@@ -171,7 +176,7 @@ impl Application for Calls {
     }
 
     fn key_part(&mut self, lane: Lane, offset: usize, bytes: &[u8]) {
-        let key = &mut self.all[self.on_lane[usize::from(lane.0)]].long_key;
+        let key = &mut self.all[self.on_lane[&lane]].long_key;
         assert!(
             offset == 0 || offset == key.len(),
             "a part is missing or repeated"
@@ -181,6 +186,6 @@ impl Application for Calls {
     }
 
     fn ended(&mut self, lane: Lane, result: Result<(), Failure>) {
-        self.all[self.on_lane[usize::from(lane.0)]].result = Some(result);
+        self.all[self.on_lane[&lane]].result = Some(result);
     }
 }

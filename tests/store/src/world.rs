@@ -16,7 +16,7 @@ use ostrakon_core::{
 use crate::device::{Device, PendingIo};
 use crate::holders::{assign_seats, holder};
 use crate::machine::{Heap, Machine};
-use crate::responses::{Call, Calls, LANES};
+use crate::responses::{Call, Calls, LANES, USED_LANES};
 
 const VOLUME: VolumeId = VolumeId([7; 16]);
 
@@ -99,6 +99,8 @@ pub struct World {
     pub layout: Layout,
     /// Whether the next leader executes maintenance.
     pub is_maintained: bool,
+    /// Whether the leader announces wide lanes to a client that connects.
+    pub has_wide_lanes: bool,
     quiet_at: Instant,
     /// The last one leads. The others were not fenced.
     servers: Vec<Server>,
@@ -163,6 +165,7 @@ impl World {
             legacy_node: None,
             shared_rid: None,
             is_maintained: false,
+            has_wide_lanes: true,
             quiet_at: Instant::NEVER,
             layout,
             state,
@@ -354,27 +357,29 @@ impl World {
 
     /// Like [`begin`](Self::begin), for an encoded request.
     pub fn begin_bytes(&mut self, node: usize, request: Vec<u8>) -> usize {
+        let lane = self.free_lane(node).expect("a free lane");
         let client = &mut self.nodes[node].client;
-        let lane = client.free_lane().expect("a free lane");
         let index = client.application.all.len();
         client.application.all.push(Call {
             request,
             ..Call::default()
         });
-        client.application.on_lane[usize::from(lane.0)] = index;
+        client.application.on_lane.insert(lane, index);
         client.begin(lane);
         index
+    }
+
+    /// One of the [`USED_LANES`] without a request.
+    pub fn free_lane(&self, node: usize) -> Option<Lane> {
+        let client = &self.nodes[node].client;
+        USED_LANES.into_iter().find(|&lane| !client.is_busy(lane))
     }
 
     /// The lane of a call that has not ended.
     pub fn lane(&self, node: usize, call: usize) -> Lane {
         let client = &self.nodes[node].client;
-        let has_call =
-            |&lane: &Lane| client.is_busy(lane) && client.application.on_lane[usize::from(lane.0)] == call;
-        (0..LANES as u8)
-            .map(Lane)
-            .find(has_call)
-            .expect("the call is open")
+        let has_call = |&lane: &Lane| client.is_busy(lane) && client.application.on_lane[&lane] == call;
+        USED_LANES.into_iter().find(has_call).expect("the call is open")
     }
 
     /// The call with the index that [`begin`](Self::begin) returned.
@@ -471,11 +476,16 @@ impl World {
             self.disconnect(index);
             self.nodes[index].server = leader;
             self.nodes[index].client.begin_stream();
+            self.nodes[index].client.set_wide_lanes(self.has_wide_lanes);
             return leader.is_some();
         };
         while node.to_server.len() < CONNECTION_FRAMES
             && let Some(length) = node.client.give(&mut frame)
         {
+            assert!(
+                self.has_wide_lanes || usize::from(frame[0]) < LANES_MAX,
+                "a frame on a lane that the leader lacks"
+            );
             if self.legacy_node != Some(index) || frame[..length] != GREETING {
                 node.to_server.push_back(frame[..length].to_vec());
             }

@@ -16,6 +16,7 @@ use crate::server::memory::{Due, NONE, Role};
 use crate::server::service::{RESPONSE_BYTES_MAX, Reply, Request, Service};
 use crate::server::{Parts, State};
 use crate::session;
+use crate::session::handshake::own_offer;
 
 /// A message that the server sends unasked. It has no body.
 const fn frame(command: Command) -> Message<'static> {
@@ -95,11 +96,9 @@ impl<S: Service> Parts<'_, S> {
         let crypto = &mut self.slots[slot as usize].crypto;
         let secret = self.run.publisher.secret();
         let identity = &self.run.publisher.identity;
-        let offer = if self.service.handles_admin_commands() {
-            Offer::OURS
-        } else {
-            Offer::WITHOUT_ADMIN
-        };
+        let offer = own_offer()
+            .with(Offer::NO_ADMIN, !self.service.handles_admin_commands())
+            .with(Offer::WIDE_LANES, cfg!(feature = "store-large"));
 
         let (length, incompatible) = crypto.reply(&secret, identity, offer, self.entropy, buffer)?;
         if let Some(offer) = incompatible {

@@ -151,8 +151,11 @@ fn version_mismatch_is_reported_to_both_sides() {
     world.settle();
     assert!(world.told(0, &Event::Fault(Fault::PeerSpeaks(newer))));
     assert_eq!(
-        world.insider_on(raw).told,
-        Some(Offer::WITHOUT_ADMIN),
+        world
+            .insider_on(raw)
+            .told
+            .map(|offer| (offer.newest, offer.features & Offer::NO_ADMIN)),
+        Some((Offer::OURS.newest, Offer::NO_ADMIN)),
         "and it knows the server's"
     );
     let frame = greeting(99, |_| {});

@@ -5,9 +5,9 @@
 //! to send if the server's process dies.
 
 use super::Broken;
-use super::frame_cipher::{open, seal};
+use super::frame_cipher::FrameCipher;
 use super::suite::{Key, Sensitive};
-use crate::bounds::{FRAMES_PER_KEY_MAX, MESSAGE_BYTES_MAX};
+use crate::bounds::MESSAGE_BYTES_MAX;
 use crate::format::wire::{FRAME_BYTES, LENGTH_BYTES, TAG_BYTES, frame_length, put_length};
 use crate::platform::net::ProofOfDeath;
 
@@ -17,6 +17,7 @@ const PROOF_OF_DEATH_NUMBER: u64 = u64::MAX - 1;
 
 /// The keys of one connection, and how many frames were encrypted with each.
 pub(crate) struct Channel {
+    cipher: FrameCipher,
     outgoing: Key,
     incoming: Key,
     sent: u32,
@@ -40,8 +41,9 @@ impl core::fmt::Debug for Channel {
 }
 
 impl Channel {
-    pub(super) const fn new(outgoing: Key, incoming: Key) -> Self {
+    pub(super) const fn new(cipher: FrameCipher, outgoing: Key, incoming: Key) -> Self {
         Self {
+            cipher,
             outgoing,
             incoming,
             sent: 0,
@@ -50,17 +52,20 @@ impl Channel {
     }
 
     /// Encrypts the frame of this length at the beginning of `buffer`, and returns its new length.
-    /// `None` if the tag does not fit, or if the key has encrypted [`FRAMES_PER_KEY_MAX`]
-    /// frames. A new connection is needed then.
+    /// `None` if the tag does not fit, or if the key has encrypted as many frames as the cipher
+    /// allows. A new connection is needed then.
     pub(super) fn encrypt(&mut self, buffer: &mut [u8], length: usize) -> Option<usize> {
         let encrypted = length + TAG_BYTES;
-        if self.sent == FRAMES_PER_KEY_MAX || encrypted > MESSAGE_BYTES_MAX || buffer.len() < encrypted {
+        if self.sent == self.cipher.frames_per_key()
+            || encrypted > MESSAGE_BYTES_MAX
+            || buffer.len() < encrypted
+        {
             return None;
         }
 
         put_length(buffer, encrypted);
         let text = &mut buffer[LENGTH_BYTES..encrypted];
-        seal(&self.outgoing, self.sent.into(), text);
+        self.cipher.seal(&self.outgoing, self.sent.into(), text);
         self.sent += 1;
         Some(encrypted)
     }
@@ -69,13 +74,14 @@ impl Channel {
     pub(super) fn proof_of_death(&self) -> ProofOfDeath {
         let mut frame = [0; FRAME_BYTES];
         put_length(&mut frame, FRAME_BYTES);
-        seal(&self.outgoing, PROOF_OF_DEATH_NUMBER, &mut frame[LENGTH_BYTES..]);
+        self.cipher
+            .seal(&self.outgoing, PROOF_OF_DEATH_NUMBER, &mut frame[LENGTH_BYTES..]);
         ProofOfDeath(frame)
     }
 
     /// Verifies the proof that the peer's process has died.
     pub(super) fn verify_proof_of_death(&self, frame: &mut [u8]) -> Result<(), Broken> {
-        open(
+        self.cipher.open(
             &self.incoming,
             PROOF_OF_DEATH_NUMBER,
             &mut frame[LENGTH_BYTES..FRAME_BYTES],
@@ -85,19 +91,20 @@ impl Channel {
     /// Decrypts a complete frame in place, and returns it without its tag.
     fn open<'a>(&mut self, frame: &'a mut [u8]) -> Result<&'a [u8], Broken> {
         let length = frame.len().saturating_sub(TAG_BYTES);
-        if length < FRAME_BYTES || self.received == FRAMES_PER_KEY_MAX {
+        if length < FRAME_BYTES || self.received == self.cipher.frames_per_key() {
             return Err(Broken);
         }
 
-        open(&self.incoming, self.received.into(), &mut frame[LENGTH_BYTES..])?;
+        self.cipher
+            .open(&self.incoming, self.received.into(), &mut frame[LENGTH_BYTES..])?;
         self.received += 1;
         Ok(&frame[..length])
     }
 
     #[cfg(test)]
     pub(super) const fn wear_out(&mut self) {
-        self.sent = FRAMES_PER_KEY_MAX;
-        self.received = FRAMES_PER_KEY_MAX;
+        self.sent = self.cipher.frames_per_key();
+        self.received = self.cipher.frames_per_key();
     }
 }
 

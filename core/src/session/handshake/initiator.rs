@@ -3,6 +3,7 @@
 //! It receives a challenge, sends a hello, and checks the server's reply against the expected fingerprint.
 
 use super::channel::{Channel, first_frame};
+use super::frame_cipher::FrameCipher;
 use super::suite::{KeyPair, Keys, fingerprint, split};
 use super::{Broken, Challenge, Entropy, Secret, read, write};
 use crate::format::hello::{
@@ -161,7 +162,11 @@ impl Initiator {
         }
 
         let (outgoing, incoming) = split(&handshake);
-        self.state = State::Open(Channel::new(outgoing, incoming));
+        self.state = State::Open(Channel::new(
+            FrameCipher::agreed(self.offer, offer),
+            outgoing,
+            incoming,
+        ));
         Ok((Heard::Reply(offer), REPLY_BYTES))
     }
 

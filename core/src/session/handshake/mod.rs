@@ -41,6 +41,11 @@ use crate::format::hello::{CHALLENGE_BYTES, HANDSHAKE, HELLO_HEAD_BYTES, Offer, 
 use crate::format::ids::{Fingerprint, VolumeId, VolumeKey};
 use suite::{Handshake, Keys};
 
+/// What this host offers on a connection between a client and a server.
+pub(crate) fn own_offer() -> Offer {
+    Offer::OURS.with(Offer::AES_GCM, frame_cipher::has_fast_aes())
+}
+
 /// The secrets that both sides read from the superblock.
 #[derive(Clone, Copy, Debug)]
 pub struct Secret<'a> {

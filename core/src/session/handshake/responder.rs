@@ -4,6 +4,7 @@
 //! hello has proved that the client knows the volume key.
 
 use super::channel::{Channel, first_frame};
+use super::frame_cipher::FrameCipher;
 use super::suite::{KeyPair, Keys, Public, fingerprint, split};
 use super::{Broken, Challenge, Entropy, Secret, read, write};
 use crate::format::hello::{CHALLENGE_BYTES, HELLO_BYTES, Offer, REPLY_BYTES, hello};
@@ -161,7 +162,10 @@ impl Responder {
 
         // The first key is for the frames that the client sends, so the server receives with it.
         let (incoming, outgoing) = split(&handshake);
-        *self = Self::Open(Channel::new(outgoing, incoming), fingerprint(&hello.identity));
+        *self = Self::Open(
+            Channel::new(FrameCipher::agreed(offer, theirs), outgoing, incoming),
+            fingerprint(&hello.identity),
+        );
         Some((REPLY_BYTES, None))
     }
 

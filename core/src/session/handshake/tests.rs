@@ -412,7 +412,11 @@ fn rejects_authentic_frame_if_short_or_key_is_exhausted() {
         let text = &mut bytes[LENGTH_BYTES..];
         let plain = length - LENGTH_BYTES - TAG_BYTES;
         suite::ChaChaPoly::encrypt_in_place(&Sensitive(key), number.into(), &[], text, plain);
-        let mut channel = Channel::new(Sensitive([1; 32]), Sensitive(key));
+        let mut channel = Channel::new(
+            super::frame_cipher::FrameCipher::ChaChaPoly,
+            Sensitive([1; 32]),
+            Sensitive(key),
+        );
         if number == FRAMES_PER_KEY_MAX {
             channel.wear_out();
         }
@@ -429,8 +433,16 @@ fn rejects_authentic_frame_if_short_or_key_is_exhausted() {
 fn exhausted_key_cannot_decrypt() {
     let one = [1; 32];
     let other = [2; 32];
-    let mut sender = Channel::new(Sensitive(one), Sensitive(other));
-    let mut receiver = Channel::new(Sensitive(other), Sensitive(one));
+    let mut sender = Channel::new(
+        super::frame_cipher::FrameCipher::ChaChaPoly,
+        Sensitive(one),
+        Sensitive(other),
+    );
+    let mut receiver = Channel::new(
+        super::frame_cipher::FrameCipher::ChaChaPoly,
+        Sensitive(other),
+        Sensitive(one),
+    );
     for worn in [false, true] {
         let mut buffer = [0; 64];
         let length = sender.encrypt(&mut buffer, 24).unwrap();
@@ -444,7 +456,11 @@ fn exhausted_key_cannot_decrypt() {
 
 #[test]
 fn exhausted_key_cannot_encrypt() {
-    let mut channel = Channel::new(Sensitive([1; 32]), Sensitive([2; 32]));
+    let mut channel = Channel::new(
+        super::frame_cipher::FrameCipher::ChaChaPoly,
+        Sensitive([1; 32]),
+        Sensitive([2; 32]),
+    );
     let mut buffer = [0; 64];
     assert_eq!(channel.encrypt(&mut buffer, 24), Some(40));
     channel.wear_out();
@@ -453,7 +469,11 @@ fn exhausted_key_cannot_encrypt() {
 
 #[test]
 fn encryption_requires_space_for_tag() {
-    let mut channel = Channel::new(Sensitive([1; 32]), Sensitive([2; 32]));
+    let mut channel = Channel::new(
+        super::frame_cipher::FrameCipher::ChaChaPoly,
+        Sensitive([1; 32]),
+        Sensitive([2; 32]),
+    );
     let mut buffer = [0; MESSAGE_BYTES_MAX + TAG_BYTES];
     let longest = MESSAGE_BYTES_MAX - TAG_BYTES;
     assert_eq!(channel.encrypt(&mut buffer, longest), Some(MESSAGE_BYTES_MAX));

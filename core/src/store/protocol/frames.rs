@@ -8,7 +8,7 @@
 use super::bytes::{Input, Output};
 use super::response::{Failure, ITEM_HEADER_BYTES};
 use crate::format::wire::BODY_BYTES_MAX;
-use crate::store::limits::{CHUNK_BYTES, INLINE_BYTES_MAX, KEY_BYTES_MAX, LANES_MAX};
+use crate::store::limits::{CHUNK_BYTES, INLINE_BYTES_MAX, KEY_BYTES_MAX, WIDE_LANES_MAX};
 
 /// How a request was decided.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -143,7 +143,7 @@ impl ResumeMark {
 }
 
 fn lane(input: &mut Input<'_>) -> Option<u8> {
-    input.u8().filter(|&lane| usize::from(lane) < LANES_MAX)
+    input.u8().filter(|&lane| usize::from(lane) < WIDE_LANES_MAX)
 }
 
 impl<'a> ClientFrame<'a> {

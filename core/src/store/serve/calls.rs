@@ -7,6 +7,7 @@
 use super::key_buffers::KeyBuffers;
 use super::requests::{Extent, RequestPool};
 use crate::store::data::{CallId, FilterBit, ResponseCursor};
+use crate::store::lane_set::LaneSet;
 use crate::store::limits::{NONE, SERVES_LARGE, SMALL_REQUEST_BYTES};
 use crate::store::protocol::response::Failure;
 
@@ -163,12 +164,12 @@ impl CallSlot {
 /// The leader's memory for one client table entry. It tracks that client's calls.
 #[derive(Clone, Copy, Debug)]
 pub struct SeatSlot {
-    /// One bit for each lane whose request was dropped, because no call slot was free.
-    refused: u64,
-    /// One bit for each lane that has a call.
-    busy: u64,
+    /// The lanes whose request was dropped, because no call slot was free.
+    refused: LaneSet,
+    /// The lanes that have a call.
+    busy: LaneSet,
     /// Round-robin position among the refused lanes.
-    next_lane: u32,
+    next_lane: u8,
     /// The head of the list of this client's calls.
     first: u32,
     /// Whether the client has sent a greeting on its current connection. The next fields are what
@@ -182,8 +183,8 @@ pub struct SeatSlot {
 impl SeatSlot {
     /// A value to fill memory with.
     pub const EMPTY: Self = Self {
-        refused: 0,
-        busy: 0,
+        refused: LaneSet::EMPTY,
+        busy: LaneSet::EMPTY,
         next_lane: 0,
         first: 0,
         has_greeted: false,
@@ -309,12 +310,12 @@ impl Calls<'_> {
 
     /// The call on a lane.
     pub(super) fn find(&self, client_no: u32, lane: u8) -> Option<u32> {
-        let SeatSlot { busy, first, .. } = self.clients[client_no as usize];
-        if busy >> lane & 1 == 0 {
+        let client = &self.clients[client_no as usize];
+        if !client.busy.contains(lane) {
             return None;
         }
 
-        let mut call = first;
+        let mut call = client.first;
         while let Some(slot) = self
             .slots
             .get(call as usize)
@@ -339,10 +340,12 @@ impl Calls<'_> {
     /// Sets whether a lane waits for a call slot, and keeps the total in step.
     pub(super) fn set_refused(&mut self, client_no: u32, lane: u8, is_refused: bool) {
         let refused = &mut self.clients[client_no as usize].refused;
-        // Take the lane's old bit out of the total, replace the bit, and count the new one.
-        self.state.refused -= usize::from(*refused & 1 << lane != 0);
-        *refused = *refused & !(1 << lane) | u64::from(is_refused) << lane;
-        self.state.refused += usize::from(is_refused);
+        self.state.refused -= usize::from(refused.contains(lane));
+        refused.remove(lane);
+        if is_refused {
+            refused.insert(lane);
+            self.state.refused += 1;
+        }
     }
 
     fn has_free_slot(&self) -> bool {
@@ -361,7 +364,7 @@ impl Calls<'_> {
         self.move_to(call, Queue::Receiving);
 
         let sibling = core::mem::replace(&mut self.clients[client_no as usize].first, call);
-        self.clients[client_no as usize].busy |= 1 << lane;
+        self.clients[client_no as usize].busy.insert(lane);
         if let Some(after) = self.slots.get_mut(sibling as usize) {
             after.siblings.0 = call;
         }
@@ -385,17 +388,12 @@ impl Calls<'_> {
         while self.state.refused > 0 && self.has_free_slot() {
             let client_no = self.state.next_refused;
             self.state.next_refused = (client_no + 1) % self.clients.len();
-            let SeatSlot {
-                refused, next_lane, ..
-            } = self.clients[client_no];
+            let client = &self.clients[client_no];
             let client_no = client_no as u32;
-            // The first refused lane from `next_lane` on, wrapping around.
-            let lane =
-                (next_lane.wrapping_add(refused.rotate_right(next_lane).trailing_zeros()) % u64::BITS) as u8;
-            if refused != 0
+            if let Some(lane) = client.refused.first_from(client.next_lane)
                 && let Some(call) = self.assign(client_no, lane)
             {
-                self.clients[client_no as usize].next_lane = u32::from(lane) + 1;
+                self.clients[client_no as usize].next_lane = lane + 1;
                 self.set_refused(client_no, lane, false);
                 self.request_resend(call);
             }
@@ -455,7 +453,7 @@ impl Calls<'_> {
         slot.takes_long_keys = false;
         slot.takes_bare_items = false;
         slot.accepts_unfinished_import = false;
-        self.state.refused -= core::mem::take(&mut slot.refused).count_ones() as usize;
+        self.state.refused -= core::mem::replace(&mut slot.refused, LaneSet::EMPTY).len();
 
         while self.clients[client_no as usize].first != NONE {
             self.cancel(self.clients[client_no as usize].first);
@@ -474,7 +472,7 @@ impl Calls<'_> {
         };
 
         let (before, after) = slot.siblings;
-        client.busy &= !(1 << slot.call_id.lane);
+        client.busy.remove(slot.call_id.lane);
         *self
             .slots
             .get_mut(before as usize)

@@ -96,7 +96,7 @@ fn concurrent_requests_share_scarce_server_slots_fairly() {
     world.begin(1, &Request::Watch(watch));
     world.run_for(SETTLE_TIME);
     for _ in 0..3000 {
-        while world.nodes[0].client.free_lane().is_some() {
+        while world.free_lane(0).is_some() {
             world.begin(0, &Request::of(&[]));
         }
         world.step();

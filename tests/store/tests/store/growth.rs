@@ -109,7 +109,7 @@ fn crash_after(steps: u64, has_seats: bool, rules: Rules) -> bool {
     let mut calls = Vec::new();
     let new = begin_growth(&mut world, 700).unwrap();
     for _ in 0..steps {
-        if world.nodes[1].client.free_lane().is_some() {
+        if world.free_lane(1).is_some() {
             calls.push(world.begin(
                 1,
                 &Request::of(&[Op::put(&(calls.len() as u32).to_be_bytes(), b"v")]),

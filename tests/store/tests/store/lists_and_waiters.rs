@@ -198,7 +198,7 @@ fn no_waiter_is_forgotten_or_woken_while_its_key_exists() {
                     lifetimes[index].last_mut().unwrap().end = revision;
                 }
                 2..=6 if !is_present => lifetimes[index].push(put(&mut world, key, b"")..u64::MAX),
-                _ if world.nodes[node].client.free_lane().is_some() => {
+                _ if world.free_lane(node).is_some() => {
                     waiters.push((
                         index,
                         node,

@@ -12,7 +12,7 @@ use crate::scenarios::{key, put, world};
 /// Gives each free lane a put of a random key.
 fn keep_busy(world: &mut World) {
     for node in 0..world.nodes.len() {
-        while world.nodes[node].client.free_lane().is_some() {
+        while world.free_lane(node).is_some() {
             let key = key(world.rng.u64(..5_000));
             world.begin(node, &Request::of(&[Op::put(&key, &[7; 300])]));
         }

@@ -9,7 +9,7 @@ use ostrakon_core::store::rules::{Rule, Rules};
 use ostrakon_core::store::*;
 use ostrakon_seeds::seeds;
 use ostrakon_store_tests::machine::Machine;
-use ostrakon_store_tests::responses::Call;
+use ostrakon_store_tests::responses::{Call, USED_LANES};
 use ostrakon_store_tests::world::World;
 
 use crate::filler::Filler;
@@ -181,7 +181,7 @@ fn run_plan(seed: u64, (plan, mut rng): (Plan, Rng), rules: Rules, cut_at: Optio
                     None => filler = None,
                 }
             }
-        } else if world.nodes[node].client.free_lane().is_some() && rng.u8(..4) == 0 {
+        } else if world.free_lane(node).is_some() && rng.u8(..4) == 0 {
             let observed = Observed::of(&world);
             let is_open_watch = |sent: &Sent<'_>| {
                 matches!(sent.planned, PlannedRequest::Watch(_))
@@ -196,7 +196,7 @@ fn run_plan(seed: u64, (plan, mut rng): (Plan, Rng), rules: Rules, cut_at: Optio
             grow(&mut world, &plan);
         }
         if rng.u8(..50) == 0 {
-            let lane = Lane(rng.u8(..3));
+            let lane = USED_LANES[usize::from(rng.u8(..3))];
             let next = held.is_none().then_some((node, lane));
             for (holds, lane) in [(false, std::mem::replace(&mut held, next)), (true, next)] {
                 lane.inspect(|&(node, lane)| world.nodes[node].client.hold(lane, holds));
@@ -399,8 +399,8 @@ fn claim(oracle: &Oracle, planned: &PlannedRequest<'_>, succeeded: bool, call: &
 fn check_that_no_page_leaks(world: &mut World) {
     delete_all(world);
     for node in &mut world.nodes[..NODE_COUNT] {
-        for lane in 0..3 {
-            node.client.cancel(Lane(lane));
+        for lane in USED_LANES {
+            node.client.cancel(lane);
         }
     }
     for _ in 0..2 {

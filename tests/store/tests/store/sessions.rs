@@ -5,6 +5,7 @@ use ostrakon_core::Duration;
 use ostrakon_core::server::stream::Caller;
 use ostrakon_core::store::*;
 use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::responses::USED_LANES;
 use ostrakon_store_tests::world::{World, rid};
 
 use crate::scenarios::{exists, put, world};
@@ -54,8 +55,8 @@ fn eviction_never_duplicates_request() {
         world.run_for(Duration::from_millis(100));
         world.nodes[0].is_mounted = true;
         for first_only in [true, false] {
-            for lane in 0..3 {
-                world.nodes[0].client.hold(Lane(lane), first_only && lane > 0);
+            for lane in USED_LANES {
+                world.nodes[0].client.hold(lane, first_only && lane > Lane(0));
             }
             world.run_for(Duration::from_millis(100));
         }
@@ -117,4 +118,39 @@ fn reconnect_is_never_taken_for_reused_id() {
         }
         assert!(!world.nodes[0].client.has_reused_rid(), "{seed}");
     }
+}
+
+/// The failover comes at every step of three puts, of which the last is on a wide lane.
+#[test]
+fn failover_to_a_leader_without_wide_lanes_repeats_no_put() {
+    let mut failed_versions = std::collections::BTreeSet::new();
+    for steps in 0..120 {
+        let mut world = world(1000, Machine::LARGE);
+        put(&mut world, b"opens the session", b"");
+        let keys: [&[u8]; 3] = [b"a", b"b", b"c"];
+        let calls = keys.map(|key| world.begin(0, &Request::of(&[Op::put(key, b"")])));
+        for _ in 0..steps {
+            world.step();
+        }
+        world.fail_over();
+        world.disconnect(0);
+        world.has_wide_lanes = false;
+
+        for (key, call) in keys.into_iter().zip(calls) {
+            let result = world.finish(0, call).result.unwrap();
+            let found = world.execute(1, &Request::of(&[Op::get(key)])).lines.remove(0);
+            let version = found
+                .split(' ')
+                .find(|word| word.starts_with('v'))
+                .unwrap_or("none");
+            match result {
+                Ok(()) => assert_eq!(version, "v1", "{steps}"),
+                Err(failure) => {
+                    assert_eq!((key, failure), (&b"c"[..], Failure::NoStore), "{steps}");
+                    failed_versions.insert(version.to_owned());
+                }
+            }
+        }
+    }
+    assert_eq!(Vec::from_iter(failed_versions), ["none", "v1"]);
 }
