@@ -11,6 +11,7 @@ use mio::net::TcpStream;
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
 use ostrakon_core::platform::net::{Closed, ConnId};
 
+use super::local;
 use crate::sys::kernel;
 
 /// The read size, and the limit on unconsumed input. Core consumes whole messages, so one would suffice,
@@ -18,14 +19,17 @@ use crate::sys::kernel;
 pub(super) const INPUT_BYTES_MAX: usize = 4 * MESSAGE_BYTES_MAX;
 
 /// The same for a connection with a stream, whose peer sends many frames in a row.
-pub(super) const STREAM_INPUT_BYTES_MAX: usize = 64 * MESSAGE_BYTES_MAX;
+pub(super) const STREAM_INPUT_BYTES_MAX: usize = 256 * MESSAGE_BYTES_MAX;
 
 /// The limit on buffered output. Input pauses above [`MESSAGE_BYTES_MAX`] of output, so responses cannot
 /// pile up. If other messages reach this limit, the peer is considered dead.
-const OUTPUT_BYTES_MAX: usize = 64 * MESSAGE_BYTES_MAX;
+const OUTPUT_BYTES_MAX: usize = 256 * MESSAGE_BYTES_MAX;
 
-/// Stream frames are accepted while less output than this is queued. The rest is for control messages.
-const STREAM_BYTES_MAX: usize = OUTPUT_BYTES_MAX / 2;
+/// Stream frames are accepted while less output than this is queued. Control messages wait behind them.
+const STREAM_BYTES_MAX: usize = 32 * MESSAGE_BYTES_MAX;
+
+/// The same for a Unix socket, which is never slow. Each write wakes the peer, so larger ones are cheaper.
+const LOCAL_STREAM_BYTES_MAX: usize = OUTPUT_BYTES_MAX / 2;
 
 /// The limit on a stream's unsent bytes in the kernel, because pings and their replies queue behind them.
 const UNSENT_BYTES_MAX: u32 = 64 * 1024;
@@ -60,7 +64,8 @@ pub(super) struct Conn {
     is_full: bool,
     /// Whether a stream frame was refused, so that core must be polled again once there is space.
     is_stream_blocked: bool,
-    has_stream: bool,
+    /// The limit on queued stream frames, once there is a stream.
+    stream_bytes_max: Option<usize>,
 }
 
 /// The result of `Conn::poll_input`.
@@ -92,7 +97,7 @@ impl Conn {
             applies_backpressure: id != ConnId::CLIENT,
             is_full: false,
             is_stream_blocked: false,
-            has_stream: false,
+            stream_bytes_max: None,
         }
     }
 
@@ -106,7 +111,7 @@ impl Conn {
     }
 
     const fn input_bytes_max(&self) -> usize {
-        if self.has_stream {
+        if self.stream_bytes_max.is_some() {
             STREAM_INPUT_BYTES_MAX
         } else {
             INPUT_BYTES_MAX
@@ -133,11 +138,10 @@ impl Conn {
 
     /// Whether a stream frame may be queued now. The first call switches to the limits for streams.
     pub(super) fn can_queue_frame(&mut self) -> bool {
-        if !std::mem::replace(&mut self.has_stream, true) {
-            // If this fails, pings wait longer on a slow network.
-            let _ = kernel::limit_unsent(&self.stream, UNSENT_BYTES_MAX);
-        }
-        self.is_stream_blocked = self.is_full || self.output.len() >= STREAM_BYTES_MAX;
+        let bytes_max = *self
+            .stream_bytes_max
+            .get_or_insert_with(|| prepare_for_stream(&self.stream));
+        self.is_stream_blocked = self.is_full || self.output.len() >= bytes_max;
         !self.is_stream_blocked
     }
 
@@ -274,4 +278,15 @@ impl Conn {
             }
         }
     }
+}
+
+/// Returns the limit on queued stream frames.
+fn prepare_for_stream(socket: &TcpStream) -> usize {
+    if local::is_local(socket) {
+        return LOCAL_STREAM_BYTES_MAX;
+    }
+
+    // If this fails, pings wait longer on a slow network.
+    let _ = kernel::limit_unsent(socket, UNSENT_BYTES_MAX);
+    STREAM_BYTES_MAX
 }

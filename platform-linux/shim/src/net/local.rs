@@ -47,3 +47,7 @@ pub(super) fn connect(addr: SocketAddr) -> Option<TcpStream> {
     let owner = sockopt::socket_peercred(&socket).ok()?.uid;
     (owner.is_root() || owner == rustix::process::geteuid()).then(|| TcpStream::from_std(socket.into()))
 }
+
+pub(super) fn is_local(stream: &TcpStream) -> bool {
+    sockopt::socket_domain(stream) == Ok(AddressFamily::UNIX)
+}
