@@ -240,9 +240,10 @@ impl Client {
         if reconnect.tried.is_none() {
             reconnect.next_try = reconnect.next_try.min(now + LOST_WAIT_MIN);
             reconnect.wait = reconnect.wait.min(RECONNECT_WAIT_MIN);
-            // A voter's election reads the superblock less often, so each attempt needs a read of its own.
-            self.discovery.shared_at = Instant(0);
         }
+
+        // A view that would count as fresh can be older than a whole switchover.
+        self.discovery.shared_at = Instant(0);
     }
 
     /// Checks for a successor while the welcome is late. The server may be busy, or deposed.

@@ -51,7 +51,7 @@ use crate::{clock, entropy};
 const BEAT_RETRY: Duration = Duration::from_millis(10);
 
 /// How long a successor usually takes to serve. Until the former leader has found it, no standby is ready.
-const SUCCESSION_TIME: Duration = Duration::from_secs(1);
+pub(crate) const SUCCESSION_TIME: Duration = Duration::from_secs(1);
 
 /// A liveness callback and its interval. If it returns `false`, it is retried shortly.
 pub(crate) type Heartbeat = (Duration, Box<dyn FnMut() -> bool>);

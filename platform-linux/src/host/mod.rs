@@ -52,6 +52,7 @@ pub use commands::{Order, Orders};
 pub(crate) use component::{Copies, CopyStanding, Fill, Part};
 pub(crate) use device_handle::DeviceHandle;
 pub(crate) use driver::Heartbeat;
+pub(crate) use driver::SUCCESSION_TIME;
 pub use driver::{Host, StartError};
 pub(crate) use embedded::EmbeddedClient;
 pub use events::HostEvent;

@@ -1,6 +1,6 @@
 //! The event loop side of an operator command such as `status` or `move`. The command joins the cluster
 //! as a plain client, and polls the leader's *roster* (voter health) and *bulletin* (service status). A
-//! callback sees each update, and decides to send a message, wait, or finish and unmount.
+//! callback sees each update, and decides to send a message, wait, or finish.
 //!
 //! [`Subject`] says which of the two documents make a reply complete, and [`Phase`] which timeout applies.
 
@@ -16,7 +16,7 @@ use super::exchange::Exchange;
 use super::roster::{self, Role, Roster};
 use super::snapshot::ExtendedMessage;
 use super::{ClusterView, Message, ServiceSnapshot, StandbyCommand};
-use crate::host::{HeapMemory, HostEvent, Steering};
+use crate::host::{HeapMemory, HostEvent, SUCCESSION_TIME, Steering};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -86,8 +86,8 @@ enum Phase {
     Starting { timeout: Duration },
     /// The command has seen a reply, and waits for the cluster to react.
     Running,
-    /// The command has finished or given up, and its client unmounts.
-    Leaving,
+    /// The command has finished or given up.
+    Done,
 }
 
 /// Polls the leader for one command. `AdminClient` is built on it.
@@ -105,6 +105,8 @@ pub(super) struct Poller {
     until: Instant,
     /// Since when we have been connected to the leader and waiting for its reply.
     awaiting_since: Option<Instant>,
+    /// When the command first lost its leader.
+    leaderless_since: Option<Instant>,
     /// How long a leader that has admitted the command may take to complete its reply.
     pub(super) reply_time: Duration,
 }
@@ -121,6 +123,7 @@ impl Poller {
             has_update: false,
             reply: None,
             awaiting_since: None,
+            leaderless_since: None,
             until,
             reply_time: SLOW_LEADER_TIME,
         }
@@ -161,8 +164,12 @@ impl Poller {
         decide: impl FnOnce(&ClusterView<'_>) -> Progress<T>,
         result: &mut Option<T>,
     ) -> Steering {
-        if self.phase == Phase::Leaving {
-            return Steering::default();
+        // The leader has changed, as in a switchover, and the next one is about to serve.
+        if self.phase == Phase::Running && mount.connected_to().is_none() {
+            let since = *self.leaderless_since.get_or_insert(now);
+            if now < since + SUCCESSION_TIME {
+                mount.expect_server(now);
+            }
         }
 
         let is_complete = self.receive(now, mount);
@@ -178,9 +185,8 @@ impl Poller {
         let deadline = self.deadline(now, is_complete);
 
         let next_turn = if now >= deadline || self.is_unsupported(mount) {
-            self.phase = Phase::Leaving;
-            mount.unmount(now);
-            Some(now)
+            self.phase = Phase::Done;
+            None
         } else if self.outbox.is_some() {
             // Do not poll, so that both exchanges become free. A new message may find them free already.
             Some(if has_news { now } else { deadline })
@@ -294,10 +300,14 @@ impl Poller {
             Progress::Wait => {}
             Progress::Done(done) => {
                 *result = Some(done);
-                // `turn` then finds the deadline expired, and unmounts the client.
+                // `turn` then finds the deadline expired.
                 self.until = now;
             }
         }
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.phase == Phase::Done
     }
 
     const fn is_starting(&self) -> bool {

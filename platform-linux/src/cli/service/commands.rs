@@ -12,7 +12,7 @@ use super::args::parse_node;
 use super::cluster::Cluster;
 use super::{replicas, standby};
 use crate::cli::{Exit, show};
-use crate::placement::roster::{ARRIVAL_TIME, MoveError, UncleanStop};
+use crate::placement::roster::{ARRIVAL_TIME, AdminClient, MoveError, UncleanStop};
 use crate::placement::{
     Activity, Bulletin, Directives, HostReport, Message, MountId, Obstacle, Progress, Saving,
 };
@@ -112,10 +112,16 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
             } else {
                 UncleanStop::Refused
             };
-            finish(
+            let status_client = cluster.status_client();
+            let outcome = switch_over(
                 &cluster,
-                switch_over(&cluster, host.as_deref(), wait_limit, is_replicated, unclean_stop),
-            )
+                &status_client,
+                host.as_deref(),
+                wait_limit,
+                is_replicated,
+                unclean_stop,
+            );
+            finish(&cluster, &status_client, outcome)
         }
         Command::Standby { off, node, force, .. } => {
             let node = node.clone().unwrap_or_else(|| cluster.own_node());
@@ -159,13 +165,17 @@ fn follow(
         decide(&snapshot.bulletin)
     })?;
 
-    finish(cluster, result.unwrap_or(Err((timeout.0, timeout.1.to_owned()))))
+    finish(
+        cluster,
+        &cluster.status_client(),
+        result.unwrap_or(Err((timeout.0, timeout.1.to_owned()))),
+    )
 }
 
 /// Prints the status after a command, and then the command's error.
-fn finish(cluster: &Cluster, outcome: Outcome) -> Result<Exit, Exit> {
+fn finish(cluster: &Cluster, client: &AdminClient<'_>, outcome: Outcome) -> Result<Exit, Exit> {
     cluster.fail_if_interrupted()?;
-    let health = cluster.health()?;
+    let health = cluster.health_through(client)?;
     cluster.fail_if_interrupted()?;
     let printed = show::print_text(&health.text());
     outcome.map(|()| printed).map_err(|(exit, why)| {
@@ -175,9 +185,11 @@ fn finish(cluster: &Cluster, outcome: Outcome) -> Result<Exit, Exit> {
     })
 }
 
-/// On a replicated volume, success means that both replicas are in sync under the chosen leader.
+/// On a replicated volume, success means that both replicas are in sync under the chosen leader. Otherwise the status
+/// follows at once, so `status_client` gets the switchover's connection.
 fn switch_over(
     cluster: &Cluster,
+    status_client: &AdminClient<'_>,
     host: Option<&str>,
     timeout: Duration,
     is_replicated: bool,
@@ -189,14 +201,14 @@ fn switch_over(
         None
     };
 
+    let client = cluster.client().with_long_timeout();
+    let next = (!is_replicated).then_some(status_client);
+    let moved = client.with_one_link(next, || {
+        client.switch_over(host, ARRIVAL_TIME, timeout, unclean_stop)
+    });
+
     // A rejected target is a more specific error than a failed resync, so it takes precedence.
-    match (
-        cluster
-            .client()
-            .with_long_timeout()
-            .switch_over(host, ARRIVAL_TIME, timeout, unclean_stop),
-        resynced,
-    ) {
+    match (moved, resynced) {
         (Err(MoveError::Refused(why)), _) => return Err((Exit::Refused, why)),
         (Err(error), _) => Err(error.into()),
         (Ok(_), None) => Ok(()),

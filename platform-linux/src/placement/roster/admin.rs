@@ -1,9 +1,9 @@
 //! A blocking client for operator commands such as `status`, `move` and `grow`. Each call is one session:
 //! it joins the cluster as a non-voting client, polls the leader for the cluster's state until a
-//! condition holds or time runs out, and leaves. The *roster* is the leader's list of voters and their
+//! condition holds or time runs out, and leaves, unless the next one follows at once. The *roster* is the leader's list of voters and their
 //! health.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::path::Path;
 
 use ostrakon_core::NoService;
@@ -12,10 +12,11 @@ use ostrakon_core::mount::Mount;
 use ostrakon_core::platform::event::{Event, Fault};
 use ostrakon_core::platform::time::{Duration, Instant};
 
+use super::admin_link::AdminLink;
 use super::{GrowthCommand, Roster};
 use crate::clock;
 use crate::disk::Access;
-use crate::host::{HeapMemory, Host, HostEvent, HostOptions, LoopExtension, Orders, Steering};
+use crate::host::{HeapMemory, HostEvent, LoopExtension, Orders, Steering};
 use crate::offline::{Table, Volume};
 use crate::placement::poller::{Poller, SLOW_LEADER_TIME};
 use crate::placement::{ClusterView, LeaderReply, MountId, Progress, StandbyCommand, Subject};
@@ -29,8 +30,6 @@ pub(crate) const ARRIVAL_TIME: Duration = Duration::from_secs(1);
 
 /// How long `status` waits for the rest of a reply. A monitor needs a verdict within ten seconds.
 const PROMPT_REPLY_TIME: Duration = Duration::from_secs(4);
-
-const LEAVE_TIME: Duration = Duration::from_secs(1);
 
 /// Why the leader did not admit this client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -67,6 +66,10 @@ pub(crate) struct AdminClient<'a> {
     pub(crate) reply_time: Duration,
     /// Why the last session got no reply.
     pub(crate) no_reply: Cell<NoReplyReason>,
+    /// The mount that the next session continues with.
+    pub(crate) link: RefCell<Option<AdminLink>>,
+    /// Whether a session keeps its mount for the next one.
+    pub(crate) keeps_link: Cell<bool>,
 }
 
 impl<'a> AdminClient<'a> {
@@ -78,6 +81,8 @@ impl<'a> AdminClient<'a> {
             wait: ANSWER_TIME,
             reply_time: SLOW_LEADER_TIME,
             no_reply: Cell::default(),
+            link: RefCell::default(),
+            keeps_link: Cell::default(),
         }
     }
 
@@ -95,6 +100,19 @@ impl<'a> AdminClient<'a> {
             reply_time: PROMPT_REPLY_TIME,
             ..self
         }
+    }
+
+    /// Runs the sessions of `work` on one mount. `next` continues with that, and must do so at once.
+    pub(crate) fn with_one_link<T>(&self, next: Option<&AdminClient<'_>>, work: impl FnOnce() -> T) -> T {
+        self.keeps_link.set(true);
+        let result = work();
+        self.keeps_link.set(false);
+
+        let link = self.link.take();
+        if let Some(next) = next {
+            next.link.replace(link);
+        }
+        result
     }
 
     /// Fetches the cluster's state once. `None` if no leader responds.
@@ -159,34 +177,29 @@ impl<'a> AdminClient<'a> {
         timeout: Duration,
         mut decide: impl FnMut(&ClusterView<'_>) -> Progress<T>,
     ) -> Result<(Option<LeaderReply>, Option<T>), String> {
-        let volume = Volume::open(self.device, Access::Read).map_err(|error| error.to_string())?;
-        let mut options =
-            HostOptions::client(volume, self.orders.clone()).map_err(|error| error.to_string())?;
-        options.config.unmount_time_max = Some(LEAVE_TIME);
+        let mut link = match self.link.take() {
+            Some(link) => link,
+            None => AdminLink::open(self.device, self.orders.clone())?,
+        };
 
         let mut session = AdminSession {
             device: self.device,
             poller: Poller::new(self.subject, clock::now() + self.wait, timeout),
             decide: &mut decide,
             result: None,
-            shares_disk: None,
+            // Only the verdict after a switchover needs that check.
+            shares_disk: self.keeps_link.get().then_some(None),
+            no_reply: &self.no_reply,
         };
         session.poller.reply_time = self.reply_time;
         post(&mut session.poller);
 
-        let mut host = Host::start(options, NoService).map_err(|error| error.to_string())?;
         self.no_reply.take();
-        let ended = host.run_steered(&mut session, |event| match event {
-            HostEvent::Mount(Event::Fault(Fault::Refused(Status::Full))) => {
-                self.no_reply.set(NoReplyReason::TableFull);
-            }
-            HostEvent::Mount(Event::Fault(Fault::Refused(Status::Stopping))) => {
-                self.no_reply.set(NoReplyReason::Stopping);
-            }
-            HostEvent::Mount(Event::Fault(Fault::Unproven(_))) => self.no_reply.set(NoReplyReason::Unproven),
-            _ => {}
-        });
-        ended.map_err(|error| error.to_string())?;
+        link.run(&mut session, |session| session.poller.is_done())
+            .map_err(|error| error.to_string())?;
+        if self.keeps_link.get() && !link.has_ended() {
+            self.link.replace(Some(link));
+        }
 
         let mut reply = session.poller.into_reply();
         if let Some(reply) = &mut reply {
@@ -208,6 +221,7 @@ struct AdminSession<'a, T> {
     /// The result of `has_record`, which runs once: the outer `None` lasts until a leader has admitted this
     /// client. The inner `None` means that the check was inconclusive.
     shares_disk: Option<Option<bool>>,
+    no_reply: &'a Cell<NoReplyReason>,
 }
 
 /// Whether our disk shows our client record, which proves that it is the leader's disk: the leader admits
@@ -224,6 +238,14 @@ fn has_record(device: &Path, own: MountId) -> Option<bool> {
 
 impl<T> LoopExtension<NoService> for AdminSession<'_, T> {
     fn hear(&mut self, event: &HostEvent) -> bool {
+        if let HostEvent::Mount(Event::Fault(fault)) = event {
+            match fault {
+                Fault::Refused(Status::Full) => self.no_reply.set(NoReplyReason::TableFull),
+                Fault::Refused(Status::Stopping) => self.no_reply.set(NoReplyReason::Stopping),
+                Fault::Unproven(_) => self.no_reply.set(NoReplyReason::Unproven),
+                _ => {}
+            }
+        }
         self.poller.handle_event(event)
     }
 

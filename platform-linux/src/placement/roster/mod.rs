@@ -12,6 +12,7 @@
 
 mod access;
 mod admin;
+mod admin_link;
 mod departures;
 mod growth;
 mod port;
