@@ -13,7 +13,7 @@ use crate::program::Size;
 const BUDGETS: [(Variant, u64, u64); 4] = [
     (Variant::Voter, 110 * 1024, 26 * 1024),
     (Variant::Elector, 61 * 1024, 13 * 1024),
-    (Variant::VoterWithStore, 198 * 1024, 128 * 1024),
+    (Variant::VoterWithStore, 199 * 1024, 128 * 1024),
     (Variant::ElectorOnSharedMemory, 75 * 1024, 20 * 1024),
 ];
 /// The columns that are compared with the baseline even if the compiler version differs.

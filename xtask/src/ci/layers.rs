@@ -95,7 +95,7 @@ const HIERARCHIES: [Hierarchy; 6] = [
         within: &["store"],
         layers: &[
             &["counters", "large_only", "ledger", "limits", "rules"],
-            &["protocol", "tree"],
+            &["lane_set", "protocol", "tree"],
             &["client", "disk"],
             &["data"],
             &["serve"],
