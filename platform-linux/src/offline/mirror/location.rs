@@ -84,7 +84,18 @@ impl Location {
         if let Some(kind) = self.memory_filesystem() {
             return Some(kind.to_owned());
         }
-        let ram = self.disks().iter().find_map(BlockDevice::ram_disk)?;
+
+        // Only the mount table is asked, because the file of a loop device may be on a hung share.
+        let table = Root::default().mounts();
+        let is_in_memory = |file: &Path| {
+            table
+                .holding(file)
+                .is_some_and(|mount| MEMORY_FILESYSTEMS.contains(&&*mount.kind))
+        };
+        let ram = self
+            .disks()
+            .iter()
+            .find_map(|disk| disk.ram_disk(&is_in_memory))?;
         Some(format!("/dev/{}", ram.name()))
     }
 
@@ -250,15 +261,29 @@ mod tests {
     #[test]
     fn ram_disk_is_found_below_partitions_and_layers() {
         let sys = tempfile::tempdir().unwrap();
-        for (lower, is_ram) in [("ram0", true), ("zram12", true), ("sda", false)] {
+        for (lower, is_ram) in [
+            ("ram0", true),
+            ("zram12", true),
+            ("sda", false),
+            ("loop0", true),
+            ("loop1", false),
+        ] {
             let partition = sys.path().join(lower).join("p1");
             let volume = sys.path().join(format!("dm-on-{lower}"));
             fs::create_dir_all(&partition).unwrap();
             fs::create_dir_all(volume.join("slaves")).unwrap();
             fs::write(partition.join("partition"), "1").unwrap();
             std::os::unix::fs::symlink(&partition, volume.join("slaves/p1")).unwrap();
+            if lower.starts_with("loop") {
+                let attributes = sys.path().join(lower).join("loop");
+                fs::create_dir(&attributes).unwrap();
+                fs::write(attributes.join("backing_file"), format!("/missing/{lower}.img")).unwrap();
+            }
 
-            let found = BlockDevice::at(volume).ram_disk().map(|disk| disk.name());
+            let is_in_memory = |file: &Path| file.ends_with("loop0.img");
+            let found = BlockDevice::at(volume)
+                .ram_disk(&is_in_memory)
+                .map(|disk| disk.name());
             assert_eq!(found.as_deref(), is_ram.then_some(lower));
         }
     }

@@ -1,7 +1,7 @@
 //! Classifies a block device by its sysfs attributes: multipath, transport, encryption, and layers that
 //! are unsafe to share between hosts.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::BlockDevice;
 use crate::sys::inspect;
@@ -73,19 +73,20 @@ impl BlockDevice {
         self.whole_disk().holders().find(Self::is_multipath)
     }
 
-    /// A RAM disk that this device is, or is built on.
-    pub fn ram_disk(&self) -> Option<Self> {
+    /// A RAM disk that this device is, or is built on. A loop device counts if its file `is_in_memory`.
+    pub fn ram_disk(&self, is_in_memory: &impl Fn(&Path) -> bool) -> Option<Self> {
         let disk = self.whole_disk();
         let name = disk.name();
-        if ["ram", "zram"].contains(&name.trim_end_matches(|letter: char| letter.is_ascii_digit())) {
+        let is_ram = ["ram", "zram"].contains(&name.trim_end_matches(|letter: char| letter.is_ascii_digit()));
+        let below = disk
+            .backing_device()
+            .map_or_else(|| disk.below(), |backing| vec![Self::of(backing)]);
+        let file = disk.text("loop/backing_file").filter(|_| below.is_empty());
+
+        if is_ram || file.is_some_and(|file| is_in_memory(file.as_ref())) {
             return Some(disk);
         }
-
-        let backing = disk.backing_device().map(Self::of);
-        disk.below()
-            .into_iter()
-            .chain(backing)
-            .find_map(|lower| lower.ram_disk())
+        below.iter().find_map(|lower| lower.ram_disk(is_in_memory))
     }
 
     /// Whether this is a path of NVMe over Fabrics.
