@@ -156,16 +156,9 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
 
     /// A lane without a request.
     pub fn free_lane(&self) -> Option<Lane> {
-        self.free_lanes().next()
-    }
-
-    /// The lanes without a request that the leader is known to have.
-    #[doc(hidden)]
-    pub fn free_lanes(&self) -> impl Iterator<Item = Lane> {
-        let lanes = (0..LANES as u8)
+        (0..LANES.min(LANES_MAX) as u8)
             .map(Lane)
-            .take_while(|&lane| self.may_send_on(lane));
-        lanes.filter(|&lane| !self.is_busy(lane))
+            .find(|&lane| !self.is_busy(lane))
     }
 
     /// Tells whether the connected leader has wide lanes. Each new connection holds them back until this call.

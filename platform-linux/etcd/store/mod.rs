@@ -6,7 +6,8 @@
 //!
 //! Of the connection's 64 request slots, 1 serves the change feed, 8 lagging watches, and 7 keep-alives and
 //! health checks. Other requests share the remaining 48, for which keep-alives also queue. A leader with *wide
-//! lanes* has 191 more. Only short writes use those, because each read in flight may hold megabytes.
+//! lanes* has 191 more. Only short writes that return no keys use those, because any other response may hold
+//! megabytes.
 
 mod alarms;
 mod bookmarks;
@@ -59,7 +60,7 @@ const _: () = assert!(ORDINARY_LANES + URGENT_LANES + CATCH_UP_LANES + 1 == LANE
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Lanes {
     Ordinary,
-    /// Takes an ordinary lane or a wide one, so that more writes share a slow disk's log write.
+    /// Takes an ordinary lane, or else a wide one, so that more writes share a slow disk's log write.
     ShortWrite,
     /// For keep-alives and health checks, which must not wait behind a backlog.
     Urgent,
@@ -116,8 +117,26 @@ pub(crate) struct InFlight<'a> {
     answer: Answer,
     store: &'a Store,
     stopwatch: Stopwatch,
-    /// The permits from `take_lane`. Only an ordinary lane has two.
-    _lanes: [Option<SemaphorePermit<'a>>; 2],
+    lane: HeldLane<'a>,
+}
+
+/// The permits for a request's lane.
+enum HeldLane<'a> {
+    /// Only an ordinary lane has two.
+    Narrow {
+        _permits: [Option<SemaphorePermit<'a>>; 2],
+    },
+    Wide {
+        _permit: Option<SemaphorePermit<'a>>,
+    },
+}
+
+/// Whether the response to this operation has no keys.
+const fn returns_no_keys(op: &Op<'_>) -> bool {
+    matches!(
+        op,
+        Op::Put { previous: false, .. } | Op::Delete { previous: false, .. }
+    )
 }
 
 pub(crate) fn key_value(entry: Entry) -> KeyValue {
@@ -155,6 +174,10 @@ impl InFlight<'_> {
                 .stop(&self.store.link, &self.store.meters.round_trips),
             Some(Err(error @ kv::Error::Store(Failure::Damaged(_) | Failure::Stuck { .. }))) => {
                 self.store.link.alarms.note_corruption(error);
+            }
+            // A leader without wide lanes has taken over. As after an eviction, the write may have been applied.
+            Some(Err(kv::Error::Store(Failure::NoStore))) if matches!(self.lane, HeldLane::Wide { .. }) => {
+                return Some(Err(kv::Error::Evicted));
             }
             _ => {}
         }
@@ -197,19 +220,18 @@ impl Store {
 
     /// Waits for a slot. An ordinary request needs a per-connection permit and a global one. An urgent
     /// one waits in both pools, so that many keep-alives are not confined to the few reserved slots.
-    async fn take_lane<'a>(&'a self, account: &'a Account, lanes: Lanes) -> [Option<SemaphorePermit<'a>>; 2] {
+    async fn take_lane<'a>(&'a self, account: &'a Account, lanes: Lanes) -> HeldLane<'a> {
         let ordinary = async {
             [
                 account.lanes.acquire().await.ok(),
                 self.ordinary.acquire().await.ok(),
             ]
         };
-        match lanes {
+        let permits = match lanes {
             Lanes::ShortWrite if self.link.has_wide_lanes() => tokio::select! {
                 biased;
-                // Wide lanes come first, so that the ordinary ones stay free for reads.
-                wide = self.wide.acquire() => [wide.ok(), None],
                 permits = ordinary => permits,
+                wide = self.wide.acquire() => return HeldLane::Wide { _permit: wide.ok() },
             },
             Lanes::Ordinary | Lanes::ShortWrite => ordinary.await,
             Lanes::Urgent => tokio::select! {
@@ -219,15 +241,16 @@ impl Store {
             },
             Lanes::CatchUp => [self.catch_up.acquire().await.ok(), None],
             Lanes::Feed => [None, None],
-        }
+        };
+        HeldLane::Narrow { _permits: permits }
     }
 
-    fn in_flight<'a>(&'a self, answer: Answer, lanes: [Option<SemaphorePermit<'a>>; 2]) -> InFlight<'a> {
+    fn in_flight<'a>(&'a self, answer: Answer, lane: HeldLane<'a>) -> InFlight<'a> {
         InFlight {
             answer,
             store: self,
             stopwatch: Stopwatch::start(&self.link),
-            _lanes: lanes,
+            lane,
         }
     }
 
@@ -238,8 +261,8 @@ impl Store {
         lanes: Lanes,
         send: impl FnOnce(&Connection) -> Answer,
     ) -> InFlight<'a> {
-        let lanes = self.take_lane(account, lanes).await;
-        self.in_flight(send(&*self.link.connection().await), lanes)
+        let lane = self.take_lane(account, lanes).await;
+        self.in_flight(send(&*self.link.connection().await), lane)
     }
 
     /// Waits for a lane, and sends a request with the requester's stamp.
@@ -249,14 +272,14 @@ impl Store {
         lanes: Lanes,
         request: StoreRequest<'_>,
     ) -> Result<InFlight<'a>> {
-        let lanes = self.take_lane(requester.account, lanes).await;
-        self.send(requester, lanes, request).await
+        let lane = self.take_lane(requester.account, lanes).await;
+        self.send(requester, lane, request).await
     }
 
     async fn send<'a>(
         &'a self,
         requester: Requester<'a>,
-        lanes: [Option<SemaphorePermit<'a>>; 2],
+        lane: HeldLane<'a>,
         request: StoreRequest<'_>,
     ) -> Result<InFlight<'a>> {
         let store = self.link.connection().await;
@@ -268,13 +291,22 @@ impl Store {
             return Err(Error::Outdated);
         }
 
-        let answer = match (request, requester.stamp.and_then(|stamp| stamp.version)) {
+        let version = requester.stamp.and_then(|stamp| stamp.version);
+        if let HeldLane::Wide { .. } = lane {
+            let answer = store.send_wide(version, |bytes| match request {
+                StoreRequest::Request(request) => request.encode(bytes),
+                StoreRequest::Extension(request) => request.encode(bytes),
+            });
+            return Ok(self.in_flight(answer, lane));
+        }
+
+        let answer = match (request, version) {
             (StoreRequest::Request(request), None) => store.send(request),
             (StoreRequest::Request(request), Some(version)) => store.send_if(version, request),
             (StoreRequest::Extension(request), None) => store.send_extension(request),
             (StoreRequest::Extension(request), Some(version)) => store.send_extension_if(version, request),
         };
-        Ok(self.in_flight(answer, lanes))
+        Ok(self.in_flight(answer, lane))
     }
 
     /// Executes `lists[0]` if all compares hold, and otherwise `lists[1]`.
@@ -315,7 +347,10 @@ impl Store {
         };
         let bytes = encoded_bytes(&request);
         let account = requester.account;
-        let lanes = if proposal.is_some() && bytes <= SHORT_WRITE_BYTES {
+        let lanes = if bytes <= SHORT_WRITE_BYTES
+            && proposal.is_some()
+            && then.iter().chain(otherwise).all(returns_no_keys)
+        {
             Lanes::ShortWrite
         } else {
             Lanes::Ordinary

@@ -96,6 +96,7 @@ impl SharedState {
 pub struct Connection {
     rid: Rid,
     calls: Sender<Call>,
+    wide_calls: Option<Sender<Call>>,
     shared: Arc<SharedState>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
@@ -157,13 +158,13 @@ impl Connection {
     /// As [`open`](Self::open).
     #[doc(hidden)]
     pub fn open_for_gateway(device: &Path) -> Result<(Self, PolledMount), Error> {
-        let (connection, mut mount) = Self::start(
+        let (mut connection, mut mount) = Self::start(
             TimeoutScope::Leader,
             PartialKeys::Accepted,
             device,
             std::time::Duration::MAX,
         )?;
-        mount.use_wide_lanes();
+        connection.wide_calls = Some(mount.use_wide_lanes());
         Ok((connection, mount))
     }
 
@@ -205,7 +206,7 @@ impl Connection {
             device: volume.mirror().is_none().then(|| device.to_owned()),
             space_check: None,
             next_lane: Lane(0),
-            uses_wide_lanes: false,
+            waiting_wide: None,
         };
 
         let mut options = HostOptions::client(volume, shared.orders.clone()).map_err(Error::system)?;
@@ -219,6 +220,7 @@ impl Connection {
         Self {
             rid,
             calls,
+            wide_calls: None,
             shared,
             thread: Mutex::new(None),
         }
@@ -254,9 +256,33 @@ impl Connection {
 
     /// `encode` returns the request's length, as an error if the buffer is too short.
     fn send_encoded(&self, is_watch: bool, encode: impl Fn(&mut [u8]) -> Result<usize, usize>) -> Answer {
+        self.enqueue(&self.calls, is_watch, encode)
+    }
+
+    /// Sends one of the gateway's writes on a wide lane. It fails as `Failure::NoStore` if a leader without those
+    /// takes over, and may have been applied.
+    #[doc(hidden)]
+    pub fn send_wide(
+        &self,
+        private_version: Option<u64>,
+        encode: impl Fn(&mut [u8]) -> Result<usize, usize>,
+    ) -> Answer {
+        let queue = self.wide_calls.as_ref().unwrap_or(&self.calls);
+        match private_version {
+            Some(version) => self.enqueue(queue, false, with_precondition(version, encode)),
+            None => self.enqueue(queue, false, encode),
+        }
+    }
+
+    fn enqueue(
+        &self,
+        queue: &Sender<Call>,
+        is_watch: bool,
+        encode: impl Fn(&mut [u8]) -> Result<usize, usize>,
+    ) -> Answer {
         let mailbox = Arc::<Mailbox>::default();
         // If the mount has ended, the call is dropped, and the response reports why.
-        let _ = self.calls.send(Call::new(encode, is_watch, Arc::clone(&mailbox)));
+        let _ = queue.send(Call::new(encode, is_watch, Arc::clone(&mailbox)));
         self.shared.wake_loop();
         Answer {
             mailbox: Some(mailbox),

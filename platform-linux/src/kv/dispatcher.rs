@@ -3,6 +3,7 @@
 //!
 //! It never waits for a slow reader, but asks the leader to pause that response.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,8 +15,8 @@ use ostrakon_core::mount::Mount;
 use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::time::{Duration, Instant, earliest};
 use ostrakon_core::store::{
-    Application, Client, Failure, Item, Lane, Piece, REQUEST_BYTES_LIMIT, Request, Role, WIDE_LANES_MAX,
-    WithStreams,
+    Application, Client, Failure, Item, LANES_MAX, Lane, Piece, REQUEST_BYTES_LIMIT, Request, Role,
+    WIDE_LANES_MAX, WithStreams,
 };
 
 use super::connection::SharedState;
@@ -238,8 +239,9 @@ pub(super) struct Dispatcher {
     pub(super) space_check: Option<JoinHandle<()>>,
     /// The lane after that of the latest call.
     pub(super) next_lane: Lane,
-    /// Only the gateway does, because a failover to a leader without them fails their requests.
-    pub(super) uses_wide_lanes: bool,
+    /// The calls for the lanes from [`LANES_MAX`] on. Only the gateway has any, because a failover to a leader
+    /// without those lanes fails their requests.
+    pub(super) waiting_wide: Option<Receiver<Call>>,
 }
 
 impl Dispatcher {
@@ -255,6 +257,32 @@ impl Dispatcher {
             };
             self.space_check = std::thread::Builder::new().spawn(check).ok();
         }
+    }
+
+    /// Starts the calls that wait for a wide lane. If the leader has none, they take the free ones among the others.
+    /// Returns whether a turn is due.
+    fn serve_wide_lanes(
+        &mut self,
+        client: &mut Client<Calls, WIDE_LANES_MAX>,
+        leader_has_them: bool,
+    ) -> bool {
+        let Some(waiting) = &self.waiting_wide else {
+            return false;
+        };
+        self.shared
+            .has_wide_lanes
+            .store(leader_has_them, Ordering::Relaxed);
+        let has_opened = client.set_wide_lanes(leader_has_them);
+        if self.shared.orders.standing() != Order::Stay {
+            return has_opened;
+        }
+
+        let lanes = if leader_has_them {
+            LANES_MAX..WIDE_LANES_MAX
+        } else {
+            0..LANES_MAX
+        };
+        begin_in_order(client, uncancelled(waiting), lanes, &mut Lane(0)) || has_opened
     }
 
     /// Updates each call's idle time, and returns the earliest among those that are not watches.
@@ -310,21 +338,28 @@ pub(super) fn begin_queued(
     waiting: &Receiver<Call>,
     next_lane: &mut Lane,
 ) -> bool {
-    let calls = waiting.try_iter().filter(|call| !call.mailbox.is_cancelled());
-    begin_in_order(client, calls, next_lane)
+    begin_in_order(client, uncancelled(waiting), 0..LANES_MAX, next_lane)
 }
 
-/// Starts calls on the lowest free lanes. Returns whether it started any.
+fn uncancelled(waiting: &Receiver<Call>) -> impl Iterator<Item = Call> {
+    waiting.try_iter().filter(|call| !call.mailbox.is_cancelled())
+}
+
+/// Starts calls on the lowest free ones of these lanes. Returns whether it started any.
 ///
 /// The client sends its lanes round-robin, so the calls get them in that order, from `next_lane` on. Nothing
 /// guarantees the order, but an import must resend each transaction that overtakes its predecessor.
 fn begin_in_order(
     client: &mut Client<Calls, WIDE_LANES_MAX>,
     calls: impl Iterator<Item = Call>,
+    lanes: Range<usize>,
     next_lane: &mut Lane,
 ) -> bool {
-    // The lanes come first, so that `zip` takes no call from the queue unless it has a lane for it.
-    let (mut lanes, calls): (Vec<_>, Vec<_>) = client.free_lanes().zip(calls).unzip();
+    let free = lanes
+        .map(|lane| Lane(lane as u8))
+        .filter(|&lane| !client.is_busy(lane));
+    // `free` comes first, so that `zip` takes no call from the queue unless it has a lane for it.
+    let (mut lanes, calls): (Vec<_>, Vec<_>) = free.zip(calls).unzip();
     // The round-robin reaches the lanes below `next_lane` last, so they get the last calls.
     let sent_last = lanes.partition_point(|lane| lane < next_lane);
     lanes.rotate_left(sent_last);
@@ -392,17 +427,15 @@ impl LoopExtension<Caller> for Dispatcher {
             mount.expect_server(now);
         }
 
-        let has_wide_lanes = mount.leader_has_wide_lanes().filter(|_| self.uses_wide_lanes);
+        let has_wide_lanes = mount.leader_has_wide_lanes();
         let client = &mut mount.service().caller;
         let mut is_due = deliver_to_readers(client);
-        if let Some(has_wide_lanes) = has_wide_lanes {
-            self.shared
-                .has_wide_lanes
-                .store(has_wide_lanes, Ordering::Relaxed);
-            is_due |= client.set_wide_lanes(has_wide_lanes);
+        if self.shared.orders.standing() == Order::Stay {
+            is_due |= begin_queued(client, &self.waiting, &mut self.next_lane);
         }
-        is_due |= self.shared.orders.standing() == Order::Stay
-            && begin_queued(client, &self.waiting, &mut self.next_lane);
+        if let Some(has_wide_lanes) = has_wide_lanes {
+            is_due |= self.serve_wide_lanes(client, has_wide_lanes);
+        }
 
         let mut idle_since = None;
         let mut probe_at = None;
@@ -425,7 +458,7 @@ impl LoopExtension<Caller> for Dispatcher {
 #[cfg(test)]
 mod tests {
     use ostrakon_core::server::stream::{Caller as _, FrameBuffer};
-    use ostrakon_core::store::{LANES_MAX, Op};
+    use ostrakon_core::store::Op;
 
     use super::*;
 
@@ -438,7 +471,7 @@ mod tests {
                 let encode = |bytes: &mut [u8]| Request::of(&[Op::get(key)]).encode(bytes);
                 Call::new(encode, false, Arc::default())
             });
-            begin_in_order(&mut client, calls, &mut Lane(0));
+            begin_in_order(&mut client, calls, 0..LANES_MAX, &mut Lane(0));
 
             let mut frame = [0; size_of::<FrameBuffer>()];
             let mut last_frame = String::new();
@@ -460,7 +493,7 @@ mod tests {
                 let encode = |bytes: &mut [u8]| Request::of(&[Op::get(key.as_bytes())]).encode(bytes);
                 Call::new(encode, false, Arc::default())
             });
-            assert!(begin_in_order(&mut client, calls, &mut next_lane));
+            assert!(begin_in_order(&mut client, calls, 0..LANES_MAX, &mut next_lane));
 
             let mut sent = Vec::new();
             let mut frame = [0; size_of::<FrameBuffer>()];

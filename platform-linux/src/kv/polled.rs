@@ -3,12 +3,13 @@
 
 use std::fmt;
 use std::os::fd::{AsRawFd, RawFd};
+use std::sync::mpsc::{self, Sender};
 use std::task::{Context, Poll};
 
 use ostrakon_core::platform::time::Duration;
 
 use super::Error;
-use super::dispatcher::{Caller, Dispatcher};
+use super::dispatcher::{Call, Caller, Dispatcher};
 use crate::clock;
 use crate::host::EmbeddedClient;
 
@@ -38,8 +39,11 @@ impl PolledMount {
         }
     }
 
-    pub(super) const fn use_wide_lanes(&mut self) {
-        self.dispatcher.uses_wide_lanes = true;
+    /// Returns the queue of the calls for wide lanes.
+    pub(super) fn use_wide_lanes(&mut self) -> Sender<Call> {
+        let (calls, waiting) = mpsc::channel();
+        self.dispatcher.waiting_wide = Some(waiting);
+        calls
     }
 
     /// Drains the descriptor's pending events. It becomes readable again only when more arrive.

@@ -1,7 +1,7 @@
 //! A blocking client for operator commands such as `status`, `move` and `grow`. Each call is one session:
-//! it joins the cluster as a non-voting client, polls the leader for the cluster's state until a
-//! condition holds or time runs out, and leaves, unless the next one follows at once. The *roster* is the leader's list of voters and their
-//! health.
+//! it joins the cluster as a non-voting client, and polls the leader for the cluster's state until a
+//! condition holds or time runs out. It then leaves, unless the next session follows at once. The *roster* is
+//! the leader's list of voters and their health.
 
 use std::cell::{Cell, RefCell};
 use std::path::Path;

@@ -152,5 +152,5 @@ fn failover_to_a_leader_without_wide_lanes_repeats_no_put() {
             }
         }
     }
-    assert_eq!(Vec::from_iter(failed_versions), ["none", "v1"]);
+    assert_eq!(failed_versions, ["none", "v1"].map(str::to_owned).into());
 }
