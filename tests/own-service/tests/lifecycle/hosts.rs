@@ -223,7 +223,7 @@ fn check_that_successor_waits(role: &str) {
 #[test]
 #[ignore = "needs root"]
 fn reclaim_waits_for_the_writes_to_a_clients_slower_disk() {
-    let Some(mut site) = Site::new() else { return };
+    let Some(site) = Site::new() else { return };
     let data = site.path("fabric".to_owned());
     fs::File::create(&data).unwrap().set_len(1 << 20).unwrap();
     let disk = LoopDevice::attach(&data, &[]).unwrap();
