@@ -13,7 +13,7 @@ use crate::platform::detection::Detection;
 use crate::platform::event::{Event, Fault};
 use crate::platform::time::{Duration, Instant};
 use crate::session::Violation;
-use crate::session::handshake::own_offer;
+use crate::session::handshake::Ciphers;
 use crate::session::handshake::{Broken, Heard, Initiator, KeyPair, Secret};
 use crate::superblock::SuperView;
 
@@ -82,13 +82,13 @@ impl Connection {
     }
 
     /// Starts a new connection. The greeting is sent after the handshake, which a `local` one does not need.
-    pub(super) fn begin(&mut self, now: Instant, local: bool) {
+    pub(super) fn begin(&mut self, now: Instant, local: bool, ciphers: Ciphers) {
         *self = Self {
             greeting_due: true,
             ..Self::new(now)
         };
         if !local {
-            self.channel = Initiator::new(own_offer());
+            self.channel = Initiator::new(ciphers.offer());
         }
     }
 

@@ -35,7 +35,7 @@ use crate::platform::detection::Detection;
 use crate::platform::event::{Event, Fault, Unmounted};
 use crate::platform::net::{ConnId, NetRequest};
 use crate::platform::time::{Duration, Instant};
-use crate::session::handshake::{Entropy, KeyPair};
+use crate::session::handshake::{Ciphers, Entropy, KeyPair};
 use crate::session::{Requests, Violation};
 use crate::superblock::{SuperError, SuperView};
 
@@ -116,6 +116,7 @@ pub(crate) struct Client {
     pub(crate) readiness: Readiness,
     /// Its pings promise the first fence.
     pub(crate) promises: bool,
+    pub(crate) ciphers: Ciphers,
     pending_net: PendingNet,
     leaving: Option<Leaving>,
     phase: ConnPhase,
@@ -140,6 +141,7 @@ impl Client {
             config,
             entropy,
             identity: None,
+            ciphers: Ciphers::default(),
             discovery: Discovery::new(now, Detection::of(config.silence_max)),
             admission: Admission::default(),
             phase: ConnPhase::Seeking,
@@ -305,7 +307,7 @@ impl Client {
                 until: now + self.welcome_check_interval(),
                 checks: 0,
             };
-            self.connection.begin(now, to.addr.is_none());
+            self.connection.begin(now, to.addr.is_none(), self.ciphers);
             #[cfg(feature = "store")]
             {
                 self.requests.withholds_admin = false;

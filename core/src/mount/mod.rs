@@ -594,6 +594,17 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.client.expect_server(now);
     }
 
+    /// Offers AES-256-GCM on all later connections. It is several times slower than the default cipher, unless the
+    /// processor has instructions for it.
+    #[doc(hidden)]
+    #[cfg(all(feature = "ring", feature = "voter"))]
+    pub const fn offer_aes(&mut self) {
+        use crate::session::handshake::Ciphers;
+
+        self.client.ciphers = Ciphers::WithAesGcm;
+        self.server.ciphers = Ciphers::WithAesGcm;
+    }
+
     /// The number of clients that are mounted at this node's server, or 0 without a server.
     pub fn clients_mounted(&mut self) -> u32 {
         if self.served.is_some() {

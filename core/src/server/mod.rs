@@ -54,7 +54,7 @@ use crate::platform::net::{Closed, ConnId, NetRequest, ProofOfDeath};
 use crate::platform::time::{Instant, lower};
 use crate::server::service::Service;
 use crate::session::Violation;
-use crate::session::handshake::{Entropy, KeyPair};
+use crate::session::handshake::{Ciphers, Entropy, KeyPair};
 use crate::superblock::SuperWriter;
 
 /// One node's server state machine. It is off until the superblock names this node's ballot.
@@ -79,6 +79,7 @@ pub struct Server<M, S> {
     too_small: bool,
     /// This server's pings promise the first fence.
     pub(crate) promises: bool,
+    pub(crate) ciphers: Ciphers,
     conns: Conns,
     config: BaseConfig,
     entropy: Entropy,
@@ -108,6 +109,7 @@ impl<M: Memory, S: Service> Server<M, S> {
             run: None,
             too_small: false,
             promises: false,
+            ciphers: Ciphers::default(),
             events: Events::new(),
         }
     }
@@ -130,6 +132,7 @@ impl<M: Memory, S: Service> Server<M, S> {
             entropy: &mut self.entropy,
             state: self.state,
             promises: self.promises,
+            ciphers: self.ciphers,
             conns: &mut self.conns,
             run,
             clients: &mut clients[..client_count],

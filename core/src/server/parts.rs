@@ -5,7 +5,7 @@ use super::connections::slots::Conns;
 use super::memory::{ClientSlot, ConnSlot};
 use super::run::{Run, State};
 use crate::platform::config::BaseConfig;
-use crate::session::handshake::Entropy;
+use crate::session::handshake::{Ciphers, Entropy};
 
 /// Separate borrows of a started server's fields. `clients` holds the client slots, and `slots` the
 /// connection slots.
@@ -17,6 +17,7 @@ pub(super) struct Parts<'a, S> {
     pub(super) entropy: &'a mut Entropy,
     pub(super) state: State,
     pub(super) promises: bool,
+    pub(super) ciphers: Ciphers,
     pub(super) conns: &'a mut Conns,
     pub(super) run: &'a mut Run,
     pub(super) clients: &'a mut [ClientSlot],

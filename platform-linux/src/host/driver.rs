@@ -26,6 +26,7 @@ use ostrakon_core::platform::time::{Duration, Instant, earliest};
 use ostrakon_core::server::Memory;
 use ostrakon_core::server::service::Service;
 
+use super::cipher::with_fastest_cipher;
 use super::cpu_share::CpuShare;
 use super::embedded::EmbeddedClient;
 use super::fence_log::FenceLog;
@@ -198,7 +199,13 @@ impl<S: Service> Host<S> {
         }
 
         let is_voter = config.voter.is_some();
-        let mount = Mount::new(clock::now(), config, entropy::bytes(), memory, service);
+        let mount = with_fastest_cipher(Mount::new(
+            clock::now(),
+            config,
+            entropy::bytes(),
+            memory,
+            service,
+        ));
         let system = System {
             poll,
             net: Net::new(registry),

@@ -24,6 +24,7 @@
 //! - `with_store`: the leader's key-value store, and its memory.
 
 mod boot_wait;
+mod cipher;
 mod commands;
 mod component;
 mod cpu_share;

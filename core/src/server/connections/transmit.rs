@@ -16,7 +16,6 @@ use crate::server::memory::{Due, NONE, Role};
 use crate::server::service::{RESPONSE_BYTES_MAX, Reply, Request, Service};
 use crate::server::{Parts, State};
 use crate::session;
-use crate::session::handshake::own_offer;
 
 /// A message that the server sends unasked. It has no body.
 const fn frame(command: Command) -> Message<'static> {
@@ -96,7 +95,9 @@ impl<S: Service> Parts<'_, S> {
         let crypto = &mut self.slots[slot as usize].crypto;
         let secret = self.run.publisher.secret();
         let identity = &self.run.publisher.identity;
-        let offer = own_offer()
+        let offer = self
+            .ciphers
+            .offer()
             .with(Offer::NO_ADMIN, !self.service.handles_admin_commands())
             .with(Offer::WIDE_LANES, cfg!(feature = "store-large"));
 

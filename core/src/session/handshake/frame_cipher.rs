@@ -3,7 +3,7 @@
 //! Every build has ChaCha20-Poly1305, and both of its implementations produce the same bytes. The `ring` feature
 //! adds AES-256-GCM, which is faster on a processor that has instructions for it.
 
-pub(super) use chosen::{FrameCipher, has_fast_aes};
+pub(super) use chosen::FrameCipher;
 
 use super::Broken;
 use super::suite::Key;
@@ -11,16 +11,27 @@ use crate::bounds::FRAMES_PER_KEY_MAX;
 use crate::format::hello::Offer;
 use crate::format::wire::TAG_BYTES;
 
+/// The ciphers that a node offers. Only its platform knows whether AES is fast.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum Ciphers {
+    #[default]
+    ChaChaPoly,
+    #[cfg(all(feature = "ring", feature = "voter"))]
+    WithAesGcm,
+}
+
+impl Ciphers {
+    pub(crate) const fn offer(self) -> Offer {
+        Offer::OURS.with(Offer::AES_GCM, !matches!(self, Self::ChaChaPoly))
+    }
+}
+
 #[cfg(not(feature = "ring"))]
 mod chosen {
     use noise_protocol::Cipher;
 
     use super::super::suite::ChaChaPoly;
     use super::{Broken, FRAMES_PER_KEY_MAX, Key, Offer, TAG_BYTES};
-
-    pub(in super::super) const fn has_fast_aes() -> bool {
-        false
-    }
 
     #[derive(Clone, Copy, Debug)]
     pub(in super::super) enum FrameCipher {
@@ -63,17 +74,6 @@ mod chosen {
 
     /// These frames have 2^34 AES blocks at most, which is within TLS 1.3's limit for one key (RFC 8446, 5.5).
     const AES_FRAMES_PER_KEY_MAX: u32 = 1 << 28;
-
-    /// Without these instructions, AES is several times slower than ChaCha20.
-    pub(in super::super) fn has_fast_aes() -> bool {
-        cfg_select! {
-            target_arch = "x86_64" => {
-                const AES_AND_CARRYLESS_MULTIPLY: u32 = 1 << 25 | 1 << 1;
-                core::arch::x86_64::__cpuid(1).ecx & AES_AND_CARRYLESS_MULTIPLY == AES_AND_CARRYLESS_MULTIPLY
-            }
-            _ => { cfg!(target_feature = "aes") }
-        }
-    }
 
     #[derive(Clone, Copy, Debug)]
     pub(in super::super) enum FrameCipher {

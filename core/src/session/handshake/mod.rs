@@ -29,6 +29,7 @@ mod suite;
 mod tests;
 
 pub use entropy::{Entropy, SEED_BYTES};
+pub(crate) use frame_cipher::Ciphers;
 pub use initiator::{Heard, Initiator};
 pub use responder::{Arrived, Responder};
 pub use suite::KeyPair;
@@ -40,11 +41,6 @@ use crate::format::SuperBlock;
 use crate::format::hello::{CHALLENGE_BYTES, HANDSHAKE, HELLO_HEAD_BYTES, Offer, hello_head};
 use crate::format::ids::{Fingerprint, VolumeId, VolumeKey};
 use suite::{Handshake, Keys};
-
-/// What this host offers on a connection between a client and a server.
-pub(crate) fn own_offer() -> Offer {
-    Offer::OURS.with(Offer::AES_GCM, frame_cipher::has_fast_aes())
-}
 
 /// The secrets that both sides read from the superblock.
 #[derive(Clone, Copy, Debug)]

@@ -6,7 +6,7 @@ use h2::SendStream;
 use h2::client::{ResponseFuture, SendRequest};
 use http_body_util::BodyExt;
 use hyper::Request;
-use ostrakon_etcd_tests::messages::{Range, RangeResponse};
+use ostrakon_etcd_tests::messages::{Put, Range, RangeResponse};
 use ostrakon_etcd_tests::requests::{get, put};
 use ostrakon_harness::fixture::Fixture;
 use prost::Message;
@@ -118,6 +118,39 @@ async fn concurrent_large_requests_to_leader_are_bounded() {
         bytes = sent_bytes => bytes,
     };
     assert!((20 * MIB..25 * MIB).contains(&copied), "{copied}");
+}
+
+/// Without a leader, each request that has a slot stays in it.
+#[tokio::test]
+async fn only_writes_that_return_no_keys_take_more_than_48_slots() {
+    const PUTS: u64 = 300;
+    for (prev_kv, slots) in [(false, 239), (true, 48)] {
+        let fixture = store("8M");
+        let voter = fixture.voter(&[]);
+        let gateway = Gateway::standalone(&fixture, &["--no-leader-timeout=1h"]);
+        let client = gateway.client().await;
+        let value = "v".repeat(8_000);
+        client.put("a", "").await;
+        voter.signal(Signal::KILL);
+
+        let body = framed(&Put {
+            prev_kv,
+            ..put("a", &value)
+        });
+        let before = client.metric(SENT).await;
+        let sent_bytes = async {
+            client
+                .wait_for_metric("etcd_server_proposals_pending", |pending| pending >= PUTS)
+                .await;
+            client.metric(SENT).await - before
+        };
+        let sent = tokio::select! {
+            _ = join_all((0..PUTS).map(|_| client.send(kv_request("Put"), body.clone()))) => panic!("there is no leader"),
+            bytes = sent_bytes => bytes / value.len() as u64,
+        };
+        // The gateway's own requests may hold a few slots.
+        assert!((slots - 4..=slots + 1).contains(&sent), "{prev_kv}: {sent}");
+    }
 }
 
 #[tokio::test]
