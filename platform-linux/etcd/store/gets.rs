@@ -20,7 +20,7 @@ use ostrakon_linux::kv::{Entry, Op, Request};
 use tokio::sync::oneshot;
 
 use super::bulk::LARGE_READ_BYTES;
-use super::{MetadataStamp, Reply, Requester, Store, StoreRequest, encoded_bytes};
+use super::{HeldLane, MetadataStamp, Reply, Requester, Store, StoreRequest, encoded_bytes};
 use crate::error::Result;
 use crate::limits::Resource;
 
@@ -148,7 +148,11 @@ impl Store {
         let request = Request::of(&get);
         self.meters.traffic.sent_bytes.add(encoded_bytes(&request));
         let in_flight = self
-            .send(requester, lanes, StoreRequest::Request(&request))
+            .send(
+                requester,
+                HeldLane::Narrow { _permits: lanes },
+                StoreRequest::Request(&request),
+            )
             .await?;
 
         let is_small = |bytes: usize| -> bool { bytes <= LARGE_READ_BYTES };
