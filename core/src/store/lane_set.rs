@@ -1,5 +1,10 @@
 //! A set of *lanes*, the request slots of one client. Firmware's takes one word.
 
+#![allow(
+    clippy::modulo_one,
+    reason = "only in firmware, where it removes the bounds checks"
+)]
+
 use super::limits::WIDE_LANES_MAX;
 
 const WORD_BITS: usize = u64::BITS as usize;
