@@ -132,9 +132,8 @@ impl Insider {
         let mut reply = [0; REPLY_BYTES];
         stream.read_exact(&mut reply).map_err(broken)?;
         let received = line.take(&target.secret(), &identity(), &mut reply);
-        ensure(matches!(received, Ok((Heard::Reply(Offer::OURS), _))), || {
-            format!("expected a reply, received {received:?}")
-        })?;
+        let agrees = matches!(received, Ok((Heard::Reply(offer), _)) if offer.agree(Offer::OURS).is_some());
+        ensure(agrees, || format!("expected a reply, received {received:?}"))?;
         Ok(Self {
             stream,
             line,
