@@ -65,7 +65,9 @@ mod tests {
         let last = WIDE_LANES_MAX as u8 - 1;
         for lanes in [&[][..], &[0], &[last], &[3, 63], &[5, last / 2, last - 1]] {
             let mut set = LaneSet::EMPTY;
-            lanes.iter().for_each(|&lane| set.insert(lane));
+            for &lane in lanes {
+                set.insert(lane);
+            }
             assert_eq!(set.len(), lanes.len());
 
             for start in 0..=last {
