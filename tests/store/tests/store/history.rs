@@ -137,6 +137,9 @@ fn firmware_lists_a_queue_with_as_many_reads_on_any_volume() {
         let layout = Layout::plan_for(volume_bytes / 4096, 2_000).unwrap();
         let mut world = World::new(1, layout, Machine::SMALLEST, 1);
         let entry = |number: u32| format!("events/{number:0100}").into_bytes();
+        // A new leader collects no history in its first ten seconds.
+        put(&mut world, &entry(0), b"an event");
+        world.run_for(Duration::from_secs(11));
         for number in 20..3_000 {
             put(&mut world, &entry(number), b"an event");
             let oldest = entry(number - 20);
@@ -149,7 +152,7 @@ fn firmware_lists_a_queue_with_as_many_reads_on_any_volume() {
 
         // A new leader has an empty cache.
         world.stop_cleanly();
-        world.run_for(Duration::from_secs(11));
+        put(&mut world, b"other", b"");
         let before = world.device.reads;
         let list = Op::Range(Range::of(Keys::Prefix(b"events/")));
         assert_eq!(world.execute(0, &Request::of(&[list])).lines.len(), 21);
