@@ -37,7 +37,7 @@ impl<'a, T> Paced<'a, T> {
             && now < last.valid_until
             && acts == last.acts
         {
-            // The skipped turn may have had news, so it is made up for.
+            // The skipped turn may have had work to do, so another one follows when the interval ends.
             return Steering {
                 next_turn: Some(last.valid_until),
                 ..last.steering.lasting()
