@@ -59,6 +59,8 @@ mod client;
 pub mod durable;
 pub mod elector;
 pub mod format;
+#[cfg(feature = "client")]
+mod mount;
 pub mod platform;
 pub mod safety;
 #[doc(alias("leader", "membership"))]
@@ -71,9 +73,6 @@ pub mod volume;
 // Public only for the project's own tools, simulator, model and benchmarks.
 #[doc(hidden)]
 pub mod election;
-#[cfg(feature = "client")]
-#[doc(hidden)]
-pub mod mount;
 #[cfg(feature = "client")]
 #[doc(hidden)]
 pub mod session;

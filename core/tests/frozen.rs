@@ -4,20 +4,13 @@
 #![forbid(unsafe_code)]
 
 use ostrakon_core::bounds::{BLOCK_BYTES, MESSAGE_BYTES_MAX, REGION_BLOCKS, SEAL_BLOCKS};
-use ostrakon_core::format::ids::{Ballot, BlockNo, Rid, Term, VolumeId};
-use ostrakon_core::format::{
-    Doorbell, FenceParam, RegionBlock, SUPER_COPIES, SuperBlock, TableBlock, VERSION,
-};
-use ostrakon_core::mount::{Leadership, Mount, Platform, Remains};
+use ostrakon_core::format::{Doorbell, RegionBlock, SUPER_COPIES, TableBlock, VERSION};
 use ostrakon_core::platform::checksum::portable;
-use ostrakon_core::platform::config::{Config, VoterConfig};
-use ostrakon_core::platform::disk::{DiskOutcome, DiskRequest};
-use ostrakon_core::platform::event::{Event, Silenced};
-use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
-use ostrakon_core::platform::net::{Closed, ConnId, NetRequest};
-use ostrakon_core::platform::time::{Duration, Instant};
-use ostrakon_core::server::service::{NoService, Service};
-use ostrakon_core::server::{FixedMemory, Memory};
+use ostrakon_core::{
+    Ballot, BlockNo, Closed, Config, ConnId, DiskOutcome, DiskRequest, Duration, Event, FenceOutcome,
+    FenceParam, FenceRequest, FixedMemory, Instant, Leadership, Memory, Mount, NetRequest, NoService,
+    Platform, Remains, Rid, Service, Silenced, SuperBlock, Term, VolumeId, VoterConfig,
+};
 
 const V1: &str = include_str!("frozen/v1.txt");
 const V1_BLOCKS: usize = 1024;

@@ -6,8 +6,7 @@ use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use heapless::String;
 use ostrakon_core::bounds::VOTERS_MAX;
-use ostrakon_core::format::ids::{BlockNo, HostId};
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::{BlockNo, Duration, HostId};
 use ostrakon_devices::NetConfig;
 
 use crate::log::Level;

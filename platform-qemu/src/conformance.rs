@@ -2,9 +2,8 @@
 //! virtio slots, so that the test can write through one driver and read through the other.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::platform::conformance::{Conformance, Side};
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::{BlockNo, Duration};
 use ostrakon_devices::{Devices, Disk, Exit};
 use ostrakon_kit::Disk as _;
 use static_cell::ConstStaticCell;

@@ -9,7 +9,7 @@
 use core::fmt::{self, Write};
 
 use heapless::{Deque, String};
-use ostrakon_core::format::ids::{Ballot, Rid, Term};
+use ostrakon_core::{Ballot, Rid, Term};
 
 use crate::log::{Debug, warning};
 use crate::machine::port::Port;

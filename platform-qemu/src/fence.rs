@@ -3,9 +3,7 @@
 
 use heapless::Vec;
 use ostrakon_core::bounds::LOG_ENTRIES_MAX;
-use ostrakon_core::format::ids::{Ballot, BootId, HostId};
-use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Ballot, BootId, Duration, FenceOutcome, FenceRequest, HostId, Instant};
 
 use crate::control::Control;
 use crate::log::{info, warning};

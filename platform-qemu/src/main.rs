@@ -26,9 +26,8 @@ mod log;
 mod machine;
 mod store;
 
-use ostrakon_core::format::ids::BootId;
 use ostrakon_core::platform::checksum;
-use ostrakon_core::{Config, Duration};
+use ostrakon_core::{BootId, Config, Duration};
 use ostrakon_devices::{Devices, Disk, Entropy, Exit, Nic};
 use ostrakon_kit::virtio::{REQUESTS_MAX, RequestMemory};
 use ostrakon_kit::{Error, Kit};

@@ -4,10 +4,8 @@
 use core::ffi::c_void;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
-use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::platform::conformance::{Conformance, Side, Violation};
-use ostrakon_core::platform::disk::{DiskOutcome, DiskRequest};
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{BlockNo, DiskOutcome, DiskRequest, Duration, Instant};
 
 use crate::convert::{Outcome, buffer, write_out};
 use crate::input::disk_outcome;

@@ -4,13 +4,10 @@
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use core::{ptr, slice};
 
-use ostrakon_core::format::FenceParam;
-use ostrakon_core::format::ids::{Ballot, BootId, HostId, Rid, Term};
-use ostrakon_core::platform::config::{Config, VoterConfig};
-use ostrakon_core::platform::disk::DiskRequest;
-use ostrakon_core::platform::fence::FenceRequest;
-use ostrakon_core::platform::net::NetRequest;
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::{
+    Ballot, BootId, Config, DiskRequest, Duration, FenceParam, FenceRequest, HostId, NetRequest, Rid, Term,
+    VoterConfig,
+};
 
 use crate::memory::checksum;
 use crate::{

@@ -7,8 +7,7 @@ use core::net::SocketAddr;
 use ostrakon_core::durable::{
     Application, Buffer, Client, Error, FencedClient, Problem, Request, Server, Spec,
 };
-use ostrakon_core::format::ids::{BootId, HostId};
-use ostrakon_core::{Instant, Rid};
+use ostrakon_core::{BootId, HostId, Instant, Rid};
 
 use crate::convert::{self, Outcome, check_pointer, read_callbacks, write_out};
 use crate::input::fence_outcome;

@@ -3,10 +3,8 @@
 //! A *mount* is a node, the *server* is the leader, and a *ballot* is a term plus its candidate's node ID
 //! (*rid*). A former leader is *silenced* once it is known to issue no more writes.
 
-use ostrakon_core::SuperError;
-use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::format::wire::Status;
-use ostrakon_core::platform::event::{DiskTrouble, Event, Fault, GaveUp, Silenced, Unmounted};
+use ostrakon_core::{Ballot, DiskTrouble, Event, Fault, GaveUp, Silenced, SuperError, Unmounted};
 
 use crate::{ostrakon_address, ostrakon_ballot};
 

@@ -2,10 +2,7 @@
 //! completions to a mount (a node). Also the client side of service requests.
 
 use ostrakon_core::format::wire::Command;
-use ostrakon_core::platform::disk::{DiskError, DiskOutcome, IoId};
-use ostrakon_core::platform::fence::FenceOutcome;
-use ostrakon_core::platform::net::ConnId;
-use ostrakon_core::platform::time::Instant;
+use ostrakon_core::{ConnId, DiskError, DiskOutcome, FenceOutcome, Instant, IoId};
 
 use crate::convert::{Outcome, buffer, bytes as read_bytes, bytes_mut, write_out};
 use crate::memory::enter;

@@ -136,7 +136,7 @@ pub const OSTRAKON_REQUEST_BYTES: usize = 48;
 /// Maximum size of a service response's body.
 pub const OSTRAKON_RESPONSE_BYTES: usize = 48;
 
-const _: () = assert!(OSTRAKON_RESPONSE_BYTES == ostrakon_core::server::service::RESPONSE_BYTES_MAX);
+const _: () = assert!(OSTRAKON_RESPONSE_BYTES == ostrakon_core::server::RESPONSE_BYTES_MAX);
 
 const fn parse_version(text: &str) -> u32 {
     match u32::from_str_radix(text, 10) {
@@ -153,6 +153,6 @@ const _: () = assert!(OSTRAKON_BLOCK_BYTES == bounds::BLOCK_BYTES);
 const _: () = assert!(OSTRAKON_MESSAGE_BYTES == bounds::MESSAGE_BYTES_MAX);
 const _: () = assert!(OSTRAKON_PROOF_BYTES == size_of::<ostrakon_core::ProofOfDeath>());
 const _: () = assert!(OSTRAKON_FENCE_PARAM_BYTES == bounds::FENCE_PARAM_BYTES);
-const _: () = assert!(OSTRAKON_CONN_CLIENT == ostrakon_core::platform::net::ConnId::CLIENT.0);
+const _: () = assert!(OSTRAKON_CONN_CLIENT == ostrakon_core::ConnId::CLIENT.0);
 const _: () = assert!(OSTRAKON_COMMAND_SERVICE == ostrakon_core::format::wire::Command::SERVICE.0);
 const _: () = assert!(OSTRAKON_REQUEST_BYTES == bounds::REQUEST_KEPT_BYTES);

@@ -6,11 +6,8 @@ use core::mem::MaybeUninit;
 use core::slice;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, MESSAGE_BYTES_MAX};
-use ostrakon_core::mount::Mount;
-use ostrakon_core::platform::config::Config;
-use ostrakon_core::platform::time::Instant;
-use ostrakon_core::server::{ClientSlot, ConnSlot, Memory};
-use ostrakon_core::session::handshake::SEED_BYTES;
+use ostrakon_core::server::{ClientSlot, ConnSlot};
+use ostrakon_core::{Config, Instant, Memory, Mount, SEED_BYTES};
 
 use crate::convert::Outcome;
 use crate::guard::{self, Guarded, Opaque, enter_body};

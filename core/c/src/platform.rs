@@ -4,15 +4,10 @@
 use core::ffi::c_void;
 use core::mem::offset_of;
 
-use ostrakon_core::ElectorPlatform;
-use ostrakon_core::mount::{Leadership, Mount, Platform, Remains};
-use ostrakon_core::platform::disk::DiskRequest;
-use ostrakon_core::platform::event::{Event, Unmounted};
-use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
-use ostrakon_core::platform::net::{Closed, ConnId, NetRequest, ProofOfDeath};
-use ostrakon_core::platform::time::Instant;
-use ostrakon_core::server::Memory;
-use ostrakon_core::server::service::Service;
+use ostrakon_core::{
+    Closed, ConnId, DiskRequest, ElectorPlatform, Event, FenceOutcome, FenceRequest, Instant, Leadership,
+    Memory, Mount, NetRequest, Platform, ProofOfDeath, Remains, Service, Unmounted,
+};
 
 use crate::convert::{Outcome, read_callbacks, write_out};
 use crate::elector;

@@ -3,9 +3,9 @@
 
 use core::ffi::c_void;
 
-use ostrakon_core::format::ids::{Ballot, Rid};
 use ostrakon_core::format::wire::Status;
-use ostrakon_core::server::service::{Reply, Request, Service};
+use ostrakon_core::server::{Reply, Request};
+use ostrakon_core::{Ballot, Rid, Service};
 
 use crate::convert::Outcome;
 use crate::memory::enter;

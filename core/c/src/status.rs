@@ -1,9 +1,7 @@
 //! `ostrakon_read_status`: a read-only snapshot of a node's leadership, its leader and its volume.
 //! Electors use the same structures.
 
-use ostrakon_core::SuperView;
-use ostrakon_core::format::ids::Ballot;
-use ostrakon_core::platform::time::Instant;
+use ostrakon_core::{Ballot, Instant, SuperView};
 
 use crate::convert::write_out;
 use crate::memory::enter;

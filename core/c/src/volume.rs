@@ -4,8 +4,7 @@
 use core::ffi::c_void;
 
 use ostrakon_core::bounds::{CLIENTS_LIMIT, VOTERS_MAX};
-use ostrakon_core::format::ids::{VolumeId, VolumeKey};
-use ostrakon_core::format::{Geometry, NewVolume, SuperBlock};
+use ostrakon_core::{Geometry, NewVolume, SuperBlock, VolumeId, VolumeKey};
 
 use crate::convert::{Outcome, buffer};
 use crate::memory::checksum;

@@ -305,7 +305,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         }
         let reading = now + sleep_max;
         let due = [deadline, network, self.disk.next_deadline(), Some(reading)];
-        let due = ostrakon_core::platform::time::earliest(&due);
+        let due = ostrakon_core::platform::earliest(&due);
         due.unwrap_or(now).since(now)
     }
 

@@ -6,8 +6,7 @@
 
 use core::net::SocketAddr;
 
-use ostrakon_core::platform::event::Fault;
-use ostrakon_core::{Closed, Event, NetRequest};
+use ostrakon_core::{Closed, Event, Fault, NetRequest};
 
 use crate::{Board, Error, Kit, Network};
 

@@ -10,11 +10,10 @@ use core::mem::MaybeUninit;
 use core::net::SocketAddr;
 use core::ops::ControlFlow;
 
-use ostrakon_core::platform::net::NetSink;
 use ostrakon_core::{
     Closed, Config, ConnId, DiskOutcome, DiskRequest, Duration, Event, Fault, FenceOutcome, FenceRequest,
-    Instant, IoId, Leadership, Memory, Mount, NetRequest, Platform, Remains, Rid, SEED_BYTES, Service,
-    Unmounted, VoterConfig,
+    Instant, IoId, Leadership, Memory, Mount, NetRequest, NetSink, Platform, Remains, Rid, SEED_BYTES,
+    Service, Unmounted, VoterConfig,
 };
 
 use crate::kit::{KitPlatform, StartEntropy};

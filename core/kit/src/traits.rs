@@ -1,9 +1,8 @@
 //! The hardware abstraction that every `Kit` is built on: the `Board`, `Clock` and `Disk` traits.
 //! Firmware implements `Board`, and usually gets the other two from the kit's adapters.
 
-use ostrakon_core::platform::event::Fault;
 use ostrakon_core::{
-    Ballot, Config, DiskOutcome, DiskRequest, Duration, Elector, Event, FenceOutcome, FenceParam,
+    Ballot, Config, DiskOutcome, DiskRequest, Duration, Elector, Event, Fault, FenceOutcome, FenceParam,
     FenceRequest, Instant, IoId, Leadership, PeerSignal, Remains,
 };
 

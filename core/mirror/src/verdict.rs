@@ -5,9 +5,8 @@
 //! Only the source's own history lets a resync begin, because the witness may describe a disk that has
 //! since been replaced. The witness can merely keep a replica from leading.
 
-use ostrakon_core::Duration;
-use ostrakon_core::format::ids::Term;
 use ostrakon_core::store::SeatNumber;
+use ostrakon_core::{Duration, Term};
 
 use crate::blocks::{WitnessView, other};
 use crate::history::{BRANCH_LEASE, History, Peer, Relation};

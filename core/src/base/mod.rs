@@ -3,7 +3,7 @@
 //! `format` and `platform` both depend on it. The public paths of its modules are in `platform`.
 
 pub mod checksum;
-pub mod time;
+pub(crate) mod time;
 
 /// The first item with the least key. [`Iterator::min_by_key`] takes more code.
 pub(crate) fn least<T, K: Ord>(items: impl Iterator<Item = T>, key: impl Fn(&T) -> K) -> Option<T> {

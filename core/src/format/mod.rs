@@ -10,6 +10,7 @@ mod error;
 pub(crate) mod field;
 pub(crate) mod geometry;
 pub(crate) mod header;
+pub(crate) mod ids;
 pub(crate) mod layout;
 mod length;
 pub(crate) mod quorum;
@@ -31,20 +32,19 @@ pub use {
 #[doc(hidden)]
 pub mod hello;
 #[doc(hidden)]
-pub mod ids;
-#[doc(hidden)]
 pub mod wire;
 #[doc(hidden)]
 pub use {
     clients::{CLIENTS_PER_BLOCK, ClientRecord, TableBlock, encode_table_block},
     doorbell::Doorbell,
-    geometry::{Geometry, SUPER_COPIES},
+    geometry::SUPER_COPIES,
     header::{identify, intact_header, is_whole, names_volume},
-    layout::NewVolume,
+    ids::WriteNr,
     length::{Shortener, stated_sectors},
-    quorum::{Answer, FenceParam, LogEntry, QuorumHead, RegionBlock, VoteKind, encode_empty, encode_quorum},
-    superblock::SuperBlock,
+    quorum::{Answer, QuorumHead, RegionBlock, VoteKind, encode_empty, encode_quorum},
 };
 
+pub(crate) use geometry::Geometry;
 pub(crate) use length::has_short_block;
-pub(crate) use quorum::{PackedEntry, RegionEntries, encode_entries};
+pub(crate) use quorum::{FenceParam, LogEntry, PackedEntry, RegionEntries, encode_entries};
+pub(crate) use superblock::SuperBlock;

@@ -34,7 +34,7 @@ use core::net::SocketAddr;
 
 use crate::bounds::BLOCK_BYTES;
 use crate::client::Client;
-pub use crate::election::Eagerness;
+use crate::election::Eagerness;
 #[cfg(feature = "voter")]
 use crate::election::Election;
 use crate::format::ids::{Ballot, Rid};
@@ -43,7 +43,7 @@ use crate::platform::config::Config;
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{Event, Unmounted};
 use crate::platform::fence::{FenceOutcome, FenceRequest};
-pub use crate::platform::leadership::{Leadership, Remains};
+use crate::platform::leadership::{Leadership, Remains};
 use crate::platform::logging;
 use crate::platform::net::{Closed, ConnId, NetRequest, ProofOfDeath};
 use crate::platform::request_ids::{IoIds, Owner};

@@ -48,30 +48,23 @@
 //!   `Mount::set_reachable`. Without the debouncer, as in C, report a loss at once on a standby, and about 2 s
 //!   later on the leader.
 
+pub(crate) mod config;
 pub mod conformance;
 pub mod debounce;
 pub(crate) mod detection;
+pub(crate) mod disk;
+pub(crate) mod event;
+pub(crate) mod fence;
 #[doc(hidden)]
 pub mod handover;
+pub(crate) mod leadership;
 pub(crate) mod logging;
+pub(crate) mod net;
 pub mod read_mark;
 pub(crate) mod request_ids;
 pub(crate) mod standbys;
 
 pub use crate::base::checksum;
-
-// The types of these modules are documented at the crate's root.
+pub(crate) use crate::base::time;
 #[doc(hidden)]
-pub mod config;
-#[doc(hidden)]
-pub mod disk;
-#[doc(hidden)]
-pub mod event;
-#[doc(hidden)]
-pub mod fence;
-#[doc(hidden)]
-pub mod leadership;
-#[doc(hidden)]
-pub mod net;
-#[doc(hidden)]
-pub use crate::base::time;
+pub use crate::base::time::earliest;

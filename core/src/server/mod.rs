@@ -14,8 +14,7 @@ pub(crate) mod memory;
 mod parts;
 mod publisher;
 mod run;
-#[doc(hidden)]
-pub mod service;
+pub(crate) mod service;
 mod service_start;
 #[cfg(feature = "store")]
 pub mod stream;
@@ -23,16 +22,14 @@ pub mod stream;
 mod tests;
 mod timers;
 
+pub(crate) use memory::Memory;
 pub use memory::{ClientSlot, ConnSlot, unauthenticated_for};
+#[doc(hidden)]
+pub use run::State;
 #[doc(inline)]
 pub use {
     crate::format::wire::{Command, RequestId, Status},
     service::{RESPONSE_BYTES_MAX, Reply, Request},
-};
-#[doc(hidden)]
-pub use {
-    memory::{FixedMemory, Memory},
-    run::State,
 };
 
 use core::net::SocketAddr;

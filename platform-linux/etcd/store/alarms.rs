@@ -4,8 +4,8 @@
 use std::fmt::Display;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::BlockNo;
 use ostrakon_linux::gateway_support::{log, warn};
 use ostrakon_linux::kv::{StoreStatus, Usage};
 

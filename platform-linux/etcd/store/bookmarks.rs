@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use ostrakon_core::format::ids::Ballot;
+use ostrakon_core::Ballot;
 use ostrakon_linux::kv::LeaseId;
 
 /// About 2,000 bookmarks with typical keys. The oldest are evicted first.
@@ -74,7 +74,7 @@ impl Bookmarks {
 
 #[cfg(test)]
 mod tests {
-    use ostrakon_core::format::ids::{Rid, Term};
+    use ostrakon_core::{Rid, Term};
 
     use super::*;
 

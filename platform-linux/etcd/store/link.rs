@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use ostrakon_core::format::ids::Ballot;
+use ostrakon_core::Ballot;
 use ostrakon_core::store::{KEY_BYTES_MAX, Layout};
 use ostrakon_linux::disk::Access;
 use ostrakon_linux::gateway_support::{log, warn};

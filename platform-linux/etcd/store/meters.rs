@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use ostrakon_core::format::ids::Ballot;
+use ostrakon_core::Ballot;
 
 use super::Link;
 use crate::meters::{Counter, Histogram, Traffic};

@@ -3,7 +3,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 use rustix::time::ClockId;
 
 /// How wrong the rate of [`now`] can be, in parts per million.

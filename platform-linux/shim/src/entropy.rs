@@ -1,7 +1,7 @@
 //! The platform's random source, getrandom(2). Core has no entropy of its own, so its ids, keys and seeds
 //! come from here.
 
-use ostrakon_core::format::ids::{Rid, VolumeId, VolumeKey};
+use ostrakon_core::{Rid, VolumeId, VolumeKey};
 use rustix::rand::GetRandomFlags;
 
 /// Random bytes.

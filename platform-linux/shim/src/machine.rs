@@ -7,7 +7,7 @@ use std::fs;
 use std::hash::Hasher;
 use std::path::{Path, PathBuf};
 
-use ostrakon_core::format::ids::{BootId, HostId};
+use ostrakon_core::{BootId, HostId};
 
 use crate::sys::inspect;
 

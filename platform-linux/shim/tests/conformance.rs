@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration as StdDuration;
 
-use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::platform::conformance::{Conformance, Side};
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{BlockNo, Duration, Instant};
 use ostrakon_linux_shim::clock;
 use ostrakon_linux_shim::disk::{Access, BlockIo, DeviceFile, IoError, Pool};
 

@@ -8,12 +8,12 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::JoinHandle;
 
 use ostrakon_core::durable::{Client, Error, Problem, Spec};
-use ostrakon_core::format::ids::{BootId, HostId};
 use ostrakon_core::format::wire::Status;
-use ostrakon_core::platform::event::{Event, Fault};
-use ostrakon_core::platform::time::earliest;
+use ostrakon_core::platform::earliest;
 use ostrakon_core::server::stream::WithStreams;
-use ostrakon_core::{Config, Duration, Instant, Mount, NoService, Rid, VolumeId};
+use ostrakon_core::{
+    BootId, Config, Duration, Event, Fault, HostId, Instant, Mount, NoService, Rid, VolumeId,
+};
 
 use super::{CallError, shutdown};
 use crate::disk::Access;

@@ -4,7 +4,8 @@
 use std::path::PathBuf;
 
 use clap::ValueEnum;
-use ostrakon_core::format::{SUPER_COPIES, SuperBlock};
+use ostrakon_core::SuperBlock;
+use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::store::{HeadBlock, SeatNumber};
 use serde_json::{Map, Value, json};
 

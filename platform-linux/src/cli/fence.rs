@@ -9,9 +9,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use ostrakon_core::durable::{FencedClient, Label, Spec};
-use ostrakon_core::format::ids::Rid;
-use ostrakon_core::format::{FenceParam, LogEntry};
-use ostrakon_core::platform::fence::FenceRequest;
+use ostrakon_core::{FenceParam, FenceRequest, LogEntry, Rid};
 
 use super::show::print_line;
 use super::target::Configured;

@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal, Read};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use ostrakon_core::format::ids::{Rid, VolumeId};
+use ostrakon_core::{Rid, VolumeId};
 
 use super::metadata::METADATA;
 use super::show::print_line;

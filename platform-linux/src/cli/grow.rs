@@ -4,8 +4,8 @@
 
 use std::path::Path;
 
+use ostrakon_core::Duration;
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::platform::time::Duration;
 use ostrakon_core::store::Layout;
 
 use super::Exit;

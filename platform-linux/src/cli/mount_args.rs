@@ -5,9 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::builder::{ArgPredicate, BoolishValueParser};
-use ostrakon_core::format::FenceParam;
-use ostrakon_core::platform::time::Duration;
 use ostrakon_core::store::SeatNumber;
+use ostrakon_core::{Duration, FenceParam};
 use ostrakon_mirror::UndoPolicy;
 
 use crate::cli::help;

@@ -4,10 +4,9 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::Mark;
-use ostrakon_core::format::{ClientRecord, FenceParam, LogEntry, QuorumHead, SuperBlock, VoteKind};
+use ostrakon_core::format::{ClientRecord, Mark, QuorumHead, VoteKind};
 use ostrakon_core::store::{Layout, RootSummary, SeatNumber};
-use ostrakon_core::superblock::Copies;
+use ostrakon_core::{Copies, FenceParam, LogEntry, SuperBlock};
 use serde_json::{Value, json};
 
 use crate::fence::published;

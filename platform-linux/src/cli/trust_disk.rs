@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use ostrakon_core::format::ids::VolumeId;
+use ostrakon_core::VolumeId;
 
 use super::Exit;
 use super::show::print_line;

@@ -3,7 +3,8 @@
 
 use std::path::Path;
 
-use ostrakon_core::format::{Geometry, VolumeFormat};
+use ostrakon_core::Geometry;
+use ostrakon_core::format::VolumeFormat;
 use ostrakon_core::store::Layout;
 
 use super::Exit;

@@ -20,8 +20,7 @@
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use ostrakon_core::platform::fence::FenceStatus;
-use ostrakon_core::platform::time;
+use ostrakon_core::FenceStatus;
 
 use super::FenceAgent;
 use crate::clock;
@@ -52,7 +51,7 @@ pub(super) struct Attempt {
 #[derive(Debug)]
 struct State {
     /// When the next agent became ready to start.
-    ready_at: time::Instant,
+    ready_at: ostrakon_core::Instant,
     status: FenceStatus,
     has_started_agent: bool,
     /// The running agent reboots its victim, which would stay off if the agent were cancelled.
@@ -106,7 +105,7 @@ impl Attempt {
     }
 
     /// Records core's status for an agent that became ready at the given time.
-    pub(super) fn update(&self, status_at: impl FnOnce(time::Instant) -> FenceStatus) {
+    pub(super) fn update(&self, status_at: impl FnOnce(ostrakon_core::Instant) -> FenceStatus) {
         let mut state = self.state();
         let status = status_at(state.ready_at);
         // Core reports `Needed` only until its next read of the volume begins. Do not overwrite it with

@@ -5,7 +5,7 @@ use std::net::{IpAddr, UdpSocket};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ostrakon_core::durable::FencedClient;
-use ostrakon_core::format::{FenceParam, LogEntry};
+use ostrakon_core::{FenceParam, LogEntry};
 
 use super::{FenceMap, host_at};
 

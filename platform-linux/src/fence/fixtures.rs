@@ -4,8 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use ostrakon_core::format::ids::{Ballot, BootId, HostId, Rid, Term, VolumeId};
-use ostrakon_core::format::{FenceParam, LogEntry};
+use ostrakon_core::{Ballot, BootId, FenceParam, HostId, LogEntry, Rid, Term, VolumeId};
 
 use super::{FenceAgent, FenceConfig};
 use crate::runtime::RuntimeDir;

@@ -10,7 +10,7 @@ use std::fmt;
 use std::io;
 use std::time::{Duration, Instant};
 
-use ostrakon_core::format::ids::{Rid, VolumeId};
+use ostrakon_core::{Rid, VolumeId};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal};
 

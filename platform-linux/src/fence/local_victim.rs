@@ -9,8 +9,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use ostrakon_core::bounds::{DEAD_AFTER_MIN, LEFT_OUT_MAX};
-use ostrakon_core::format::LogEntry;
-use ostrakon_core::format::ids::{HostId, WriteNr};
+use ostrakon_core::format::WriteNr;
+use ostrakon_core::{HostId, LogEntry};
 
 use super::clients::{is_client, role_of};
 use super::{FenceAgent, FenceConfig};
@@ -208,7 +208,7 @@ fn read_writes(volume: &Volume, victim: &LogEntry) -> Result<Writes, String> {
 #[cfg(test)]
 mod tests {
     use super::super::fixtures::{config, victim};
-    use ostrakon_core::format::ids::{BootId, Rid};
+    use ostrakon_core::{BootId, Rid};
 
     use super::*;
 

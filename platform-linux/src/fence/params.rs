@@ -7,8 +7,7 @@
 use std::fmt::Write;
 
 use ostrakon_core::bounds::FENCE_PARAM_BYTES;
-use ostrakon_core::format::ids::VolumeId;
-use ostrakon_core::format::{FenceParam, LogEntry};
+use ostrakon_core::{FenceParam, LogEntry, VolumeId};
 
 use super::keys;
 use crate::problem::Problem;

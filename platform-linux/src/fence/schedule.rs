@@ -6,7 +6,7 @@
 //!
 //! A voter sends an agent one query at a time, and none while it has no leader. A fence never waits for a query.
 
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 
 use crate::entropy;
 

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::sync::mpsc::{self, TryRecvError};
 
-use ostrakon_core::platform::time::Instant;
+use ostrakon_core::Instant;
 
 use super::{Confidence, FenceAgent, FenceConfig, HostStatus, Power, QuerySchedule, Slowness};
 use crate::stderr_log::log_error;

@@ -7,13 +7,9 @@
 //! That leader may also be serving behind a broken network. So the voter first rings the doorbell, as a pre-candidate
 //! that does not presume it dead. It then only follows, because pre-candidates compete for the support of the others.
 
-use ostrakon_core::format::LogEntry;
-use ostrakon_core::format::ids::{Ballot, VolumeId};
-use ostrakon_core::mount::{Eagerness, Mount};
-use ostrakon_core::platform::time::{Duration, Instant};
-use ostrakon_core::server::Memory;
-use ostrakon_core::server::service::Service;
-use ostrakon_core::superblock::SuperView;
+use ostrakon_core::{
+    Ballot, Duration, Eagerness, Instant, LogEntry, Memory, Mount, Service, SuperView, VolumeId,
+};
 
 use crate::clock;
 use crate::fence::FenceConfig;

@@ -1,7 +1,6 @@
 //! Chooses the ciphers that this host offers for its frames.
 
-use ostrakon_core::mount::Mount;
-use ostrakon_core::server::service::Service;
+use ostrakon_core::{Mount, Service};
 
 use super::HeapMemory;
 

@@ -3,7 +3,7 @@
 //! The loop has real-time priority, so nothing else runs on its CPU until it sleeps. That includes the kernel
 //! threads that complete its own writes, and so every put would wait for the end of that work.
 
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 
 /// How long the loop runs without a pause, and the length of that pause.
 const SLICE: Duration = Duration::from_millis(1);

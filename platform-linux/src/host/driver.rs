@@ -17,14 +17,11 @@ use std::sync::atomic::AtomicU64;
 
 use mio::{Events, Poll, Waker};
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
-use ostrakon_core::mount::{Leadership, Mount, Platform, Remains};
-use ostrakon_core::platform::disk::DiskRequest;
-use ostrakon_core::platform::event::{Event, Silenced, Unmounted};
-use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
-use ostrakon_core::platform::net::{Closed, ConnId, NetRequest, ProofOfDeath};
-use ostrakon_core::platform::time::{Duration, Instant, earliest};
-use ostrakon_core::server::Memory;
-use ostrakon_core::server::service::Service;
+use ostrakon_core::platform::earliest;
+use ostrakon_core::{
+    Closed, ConnId, DiskRequest, Duration, Event, FenceOutcome, FenceRequest, Instant, Leadership, Memory,
+    Mount, NetRequest, Platform, ProofOfDeath, Remains, Service, Silenced, Unmounted,
+};
 
 use super::cipher::with_fastest_cipher;
 use super::cpu_share::CpuShare;

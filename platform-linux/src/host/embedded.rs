@@ -5,9 +5,7 @@ use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 
 use mio::Events;
-use ostrakon_core::mount::Mount;
-use ostrakon_core::platform::time::Duration;
-use ostrakon_core::server::service::Service;
+use ostrakon_core::{Duration, Mount, Service};
 
 use super::driver::Driver;
 use super::system::{EVENTS_MAX, System};

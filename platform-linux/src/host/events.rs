@@ -4,10 +4,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use ostrakon_core::format::ids::{Ballot, Rid};
-use ostrakon_core::platform::disk::DiskRequest;
-use ostrakon_core::platform::event::Event;
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::{Ballot, DiskRequest, Duration, Event, Rid};
 
 use crate::disk::Disk;
 use crate::fence::FenceReport;

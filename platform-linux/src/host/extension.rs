@@ -2,8 +2,8 @@
 //! iteration (*turn*) with access to core's `Mount`. Service placement, health monitoring and operator
 //! commands are built on it.
 
-use ostrakon_core::mount::Mount;
-use ostrakon_core::platform::time::{Instant, earliest};
+use ostrakon_core::platform::earliest;
+use ostrakon_core::{Instant, Mount};
 
 use super::{HeapMemory, HostEvent, Notice};
 use crate::program::StopKind;

@@ -3,13 +3,7 @@
 
 use std::time::SystemTime;
 
-use ostrakon_core::format::ids::Ballot;
-use ostrakon_core::mount::Mount;
-use ostrakon_core::platform::event::Event;
-use ostrakon_core::platform::fence::FenceStatus;
-use ostrakon_core::platform::time::{Duration, Instant};
-use ostrakon_core::server::Memory;
-use ostrakon_core::server::service::Service;
+use ostrakon_core::{Ballot, Duration, Event, FenceStatus, Instant, Memory, Mount, Service};
 
 use super::{HostEvent, Notice};
 use crate::clock;
@@ -139,8 +133,7 @@ impl FenceLog {
 
 #[cfg(test)]
 mod tests {
-    use ostrakon_core::format::ids::{Rid, Term};
-    use ostrakon_core::platform::event::Silenced;
+    use ostrakon_core::{Rid, Silenced, Term};
 
     use super::*;
     use crate::fence::{FenceReport, How};

@@ -16,7 +16,7 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 
 use super::watchdog::Watchdog;
 use crate::clock;

@@ -8,9 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 
-use ostrakon_core::format::ids::Ballot;
-use ostrakon_core::platform::config::Config;
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::{Ballot, Config, Duration};
 
 use crate::clock;
 use crate::fence::FenceConfig;

@@ -14,7 +14,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::Duration;
 
 /// The keeper is a shell, so that killing all processes named ostrakon misses it. Its stdin reaches EOF
 /// when ostrakon exits. Its stdout is the watchdog, to which it writes nothing.

@@ -4,9 +4,7 @@
 //! anything may still be running (`Remains`). If so, there is no clean stop, and the successor must
 //! fence.
 
-use ostrakon_core::format::ids::Ballot;
-use ostrakon_core::mount::{Leadership, Remains};
-use ostrakon_core::platform::time::Instant;
+use ostrakon_core::{Ballot, Instant, Leadership, Remains};
 
 use super::{HookReport, Hooks, Notice, Occasion, ServicePolicy};
 use crate::program::{End, Ending, OnExit, Runner, RunnerEvent, StopKind};
@@ -337,8 +335,7 @@ impl LeaderTasks {
 mod tests {
     use std::sync::Arc;
 
-    use ostrakon_core::format::ids::{Rid, Term};
-    use ostrakon_core::platform::time::Duration;
+    use ostrakon_core::{Duration, Rid, Term};
 
     use super::*;
     use crate::host::HookCommands;

@@ -1,8 +1,9 @@
 //! Heap storage for the leader's client and connection slots, since core itself does not allocate. The
 //! size is fixed, and the memory is allocated only when the node first leads.
 
+use ostrakon_core::Memory;
 use ostrakon_core::bounds::UNAUTHENTICATED_MAX;
-use ostrakon_core::server::{ClientSlot, ConnSlot, Memory};
+use ostrakon_core::server::{ClientSlot, ConnSlot};
 use rustix::process::{Resource, getrlimit};
 
 /// Maximum number of unauthenticated connections, further limited to an eighth of the file limit. Under a

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use ostrakon_core::platform::config::Config;
+use ostrakon_core::Config;
 
 use super::{BootWait, Guard, HeapMemory, Heartbeat, HookCommands, Orders};
 use crate::disk::{DeviceFile, Hold};

@@ -2,8 +2,8 @@
 //!
 //! Leases, fences and the guard are no extension, and so still run in every turn.
 
-use ostrakon_core::mount::Mount;
-use ostrakon_core::platform::time::{Duration, Instant, earliest};
+use ostrakon_core::platform::earliest;
+use ostrakon_core::{Duration, Instant, Mount};
 
 use super::{HeapMemory, HostEvent, LoopExtension, Steering};
 
@@ -67,8 +67,7 @@ impl<S, T: LoopExtension<S>> LoopExtension<S> for Paced<'_, T> {
 
 #[cfg(test)]
 mod tests {
-    use ostrakon_core::NoService;
-    use ostrakon_core::platform::event::Event;
+    use ostrakon_core::{Event, NoService};
 
     use super::*;
     use crate::host::ServicePolicy;

@@ -4,8 +4,7 @@
 //! In a normal unmount, the last quorum of voters stays so that it can still vote. But a voter without a
 //! key cannot write its vote until it has remounted and registered again, so it must not wait.
 
-use ostrakon_core::platform::event::Event;
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Event, Instant};
 
 /// How long to wait for the leader to acknowledge the leave request, which frees this voter's slot.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -44,7 +43,7 @@ impl Rejoin {
 
 #[cfg(test)]
 mod tests {
-    use ostrakon_core::format::ids::{Ballot, Term};
+    use ostrakon_core::{Ballot, Term};
 
     use super::*;
 

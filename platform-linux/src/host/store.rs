@@ -3,13 +3,11 @@
 
 use memmap2::{Advice, MmapMut};
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::mount::Mount;
-use ostrakon_core::platform::time::Instant;
-use ostrakon_core::server::service::Service;
 use ostrakon_core::store::{
     self, Areas, CallSlot, Frame, LONG_KEY_CALL_BYTES, Layout, Needs, Parallel, SeatSlot, Store, StoreMemory,
     WithStreams,
 };
+use ostrakon_core::{Instant, Mount, Service};
 
 use super::memory::try_filled;
 use super::{HeapMemory, HostEvent, LoopExtension, Notice, Steering};

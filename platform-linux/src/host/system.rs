@@ -10,14 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mio::{Events, Poll, Token};
-use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::mount::{Leadership, Mount, Remains};
-use ostrakon_core::platform::disk::DiskRequest;
-use ostrakon_core::platform::event::Unmounted;
-use ostrakon_core::platform::fence::FenceOutcome;
-use ostrakon_core::platform::time::{Duration, Instant, earliest};
-use ostrakon_core::server::Memory;
-use ostrakon_core::server::service::Service;
+use ostrakon_core::platform::earliest;
+use ostrakon_core::{
+    BlockNo, DiskRequest, Duration, FenceOutcome, Instant, Leadership, Memory, Mount, Remains, Service,
+    Unmounted,
+};
 
 use super::fence_log::FenceLog;
 use super::leader_tasks::{LeaderTasks, MountRequest};

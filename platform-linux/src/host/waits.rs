@@ -4,10 +4,7 @@
 use std::mem::{Discriminant, discriminant};
 use std::net::SocketAddr;
 
-use ostrakon_core::format::ids::Ballot;
-use ostrakon_core::platform::event::{Event, Fault, GaveUp};
-use ostrakon_core::platform::time::{Duration, Instant};
-use ostrakon_core::superblock::{SuperError, SuperView};
+use ostrakon_core::{Ballot, Duration, Event, Fault, GaveUp, Instant, SuperError, SuperView};
 
 use super::Occasion;
 use super::boot_wait::AwaitedLeader;
@@ -240,11 +237,8 @@ impl WaitReporter {
 
 #[cfg(test)]
 mod tests {
-    use ostrakon_core::format::ids::{Rid, Term};
     use ostrakon_core::format::wire::Status;
-    use ostrakon_core::format::{Geometry, SuperBlock};
-    use ostrakon_core::platform::disk::DiskError;
-    use ostrakon_core::superblock::Copies;
+    use ostrakon_core::{Copies, DiskError, Geometry, Rid, SuperBlock, Term};
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::Thread;
 
-use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::BlockNo;
 use ostrakon_core::store::{Failure, LeaseId, Role, Usage};
 
 use super::Error;

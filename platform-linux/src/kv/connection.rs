@@ -10,9 +10,8 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::Waker;
 use std::thread::JoinHandle;
 
-use ostrakon_core::format::ids::{Ballot, Rid};
-use ostrakon_core::platform::time::Duration;
 use ostrakon_core::store::{Extension, Lane, LeaseId, Request, precondition};
+use ostrakon_core::{Ballot, Duration, Rid};
 
 use super::dispatcher::{Call, Dispatcher, FIRST_ELECTION_TIME, PartialKeys, TimeoutScope, caller};
 use super::lock::EVICTION_TIME_MIN;

@@ -10,14 +10,12 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
 use std::thread::JoinHandle;
 
-use ostrakon_core::NoService;
-use ostrakon_core::mount::Mount;
-use ostrakon_core::platform::event::Event;
-use ostrakon_core::platform::time::{Duration, Instant, earliest};
+use ostrakon_core::platform::earliest;
 use ostrakon_core::store::{
     Application, Client, Failure, Item, LANES_MAX, Lane, Piece, REQUEST_BYTES_LIMIT, Request, Role,
     WIDE_LANES_MAX, WithStreams,
 };
+use ostrakon_core::{Duration, Event, Instant, Mount, NoService};
 
 use super::connection::SharedState;
 use super::mailbox::{Mailbox, ResponseEnd};

@@ -1,7 +1,7 @@
 //! Distributed locks on top of `Connection`. A lock is a key with a lease, held by the client that
 //! created the key. Its creation revision serves as the fencing token.
 
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 
 use super::{Compare, Connection, Error, Extension, Failure, Field, Keys, LeaseId, Op, Part, Relation, Role};
 use crate::clock;

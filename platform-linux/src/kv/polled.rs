@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd, RawFd};
 use std::sync::mpsc::{self, Sender};
 use std::task::{Context, Poll};
 
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::Duration;
 
 use super::Error;
 use super::dispatcher::{Call, Caller, Dispatcher};

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use ostrakon_core::format::ids::Rid;
+use ostrakon_core::Rid;
 
 use super::OpenDevice;
 use crate::problem::Problem;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use ostrakon_core::format::ids::{Rid, VolumeId};
+use ostrakon_core::{Rid, VolumeId};
 
 use super::leftover::RemountAction;
 use super::{AGENT_NOT_STOPPED, Addresses, AddressesBefore, Footprint, Leftover, OpenDevice, device_note};

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use ostrakon_core::format::ids::{Rid, VolumeId};
+use ostrakon_core::{Rid, VolumeId};
 
 use super::Occasion::{DeadNode, Deposed, ProgramEnded, Registering};
 use super::probes::Probes;

@@ -3,8 +3,7 @@
 
 use std::sync::Arc;
 
-use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::{BlockNo, Duration};
 use ostrakon_mirror::Settings;
 use ostrakon_mirror::rules::Rules;
 

@@ -21,8 +21,7 @@ mod stall;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ostrakon_core::platform::event::Unmounted;
-use ostrakon_core::platform::time;
+use ostrakon_core::Unmounted;
 use rustix::process::Resource;
 use signal_hook::iterator::Signals;
 
@@ -65,7 +64,7 @@ struct Node {
     /// The thread that enforces the leader's lease, if this node has one.
     guard: Option<Guard>,
     /// Longest time from the end of the lease until the watchdog resets this host.
-    linger: time::Duration,
+    linger: ostrakon_core::Duration,
     gateway_health: GatewayHealth,
     application: Option<OwnApplication>,
     carried: CarriedState,
@@ -160,7 +159,9 @@ pub(crate) fn run(
     // Signals come first: if one ended the process while its watchdog runs, the host would be reset.
     let signals = catch_signals().map_err(failed("cannot install signal handlers"))?;
     let watchdog = start_watchdog(options).map_err(|error| Cause::Host.because(&error))?;
-    let linger = watchdog.as_ref().map_or(time::Duration::ZERO, Watchdog::linger);
+    let linger = watchdog
+        .as_ref()
+        .map_or(ostrakon_core::Duration::ZERO, Watchdog::linger);
     let guard = options
         .lease()
         .map(|lease| Guard::start(lease, options.io_timeout, watchdog));
@@ -206,7 +207,7 @@ impl Node {
         printer: Printer,
         signals: Signals,
         guard: Option<Guard>,
-        linger: time::Duration,
+        linger: ostrakon_core::Duration,
         gateway: Option<GatewayProcess>,
         application: Option<OwnApplication>,
     ) -> Result<Self, Failure> {

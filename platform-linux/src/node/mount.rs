@@ -3,10 +3,7 @@
 
 use std::sync::Arc;
 
-use ostrakon_core::format::ids::{Rid, VolumeId};
-use ostrakon_core::format::{FenceParam, LogEntry};
-use ostrakon_core::platform::event::{Event, Unmounted};
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::{Duration, Event, FenceParam, LogEntry, Rid, Unmounted, VolumeId};
 use ostrakon_mirror::blocks::holder;
 
 use super::claim::claim;

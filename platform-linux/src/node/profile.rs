@@ -4,9 +4,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ostrakon_core::format::{FenceParam, LogEntry};
-use ostrakon_core::platform::time::Duration;
 use ostrakon_core::store::SeatNumber;
+use ostrakon_core::{Duration, FenceParam, LogEntry};
 
 use crate::disk::Access;
 use crate::fence::published;

@@ -5,8 +5,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use ostrakon_core::format::ids::{Rid, VolumeId};
-use ostrakon_core::platform::event::Unmounted;
+use ostrakon_core::{Rid, Unmounted, VolumeId};
 
 use super::Node;
 use crate::disk::Access;

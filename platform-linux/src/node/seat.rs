@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use ostrakon_core::format::ids::Rid;
+use ostrakon_core::Rid;
 use ostrakon_core::store::{SeatHolder, SeatNumber};
 
 use super::{Node, failed};

@@ -6,9 +6,7 @@ use std::fmt;
 use std::path::Path;
 
 use ostrakon_core::bounds::TORN_MAX;
-use ostrakon_core::format::SuperBlock;
-use ostrakon_core::format::ids::Ballot;
-use ostrakon_core::superblock::SuperView;
+use ostrakon_core::{Ballot, SuperBlock, SuperView};
 
 use super::{OfflineError, Region, Table, Volume, exclusive};
 use crate::disk::{Access, DeviceFile, Hold, IoError};

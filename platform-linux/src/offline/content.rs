@@ -6,9 +6,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::SUPER_COPIES;
-use ostrakon_core::format::ids::BlockNo;
 
 use super::{OfflineError, writes};
 use crate::disk::{AlignedBuffer, DeviceFile, IoError};

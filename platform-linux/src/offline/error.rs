@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::BlockError;
-use ostrakon_core::platform::disk::DiskError;
-use ostrakon_core::superblock::SuperError;
+use ostrakon_core::{DiskError, SuperError};
 
 use super::first_layout;
 use rustix::io::Errno;

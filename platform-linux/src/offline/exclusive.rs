@@ -7,9 +7,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::format::{SUPER_COPIES, SuperBlock};
-use ostrakon_core::superblock::{Copies, SuperView};
+use ostrakon_core::format::SUPER_COPIES;
+use ostrakon_core::{BlockNo, Copies, SuperBlock, SuperView};
 
 use super::change::{self, ChangeError};
 use super::{Region, Table, Volume, checksum, writes};

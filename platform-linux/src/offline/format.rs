@@ -10,11 +10,9 @@ use std::path::{Path, PathBuf};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::VolumeFormat;
-use ostrakon_core::format::ids::{BlockNo, Term, VolumeId};
-use ostrakon_core::format::{
-    Doorbell, Geometry, SUPER_COPIES, SuperBlock, encode_empty, encode_table_block, identify,
-};
+use ostrakon_core::format::{Doorbell, SUPER_COPIES, encode_empty, encode_table_block, identify};
 use ostrakon_core::store::{Layout, NewStore, REQUEST_BYTES_LIMIT};
+use ostrakon_core::{BlockNo, Geometry, SuperBlock, Term, VolumeId};
 
 use super::allocation::{allocate, disable_copy_on_write};
 use super::error::is_foreign;

@@ -9,9 +9,10 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
+use ostrakon_core::Ballot;
 use ostrakon_core::bounds::TORN_MAX;
 use ostrakon_core::election::rules::succession::quiet_time;
-use ostrakon_core::format::ids::{Ballot, Mark};
+use ostrakon_core::format::Mark;
 
 use super::change::{self, ChangeError};
 use super::exclusive::completed_view;

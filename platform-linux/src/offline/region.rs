@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use ostrakon_core::format::ids::{Ballot, BlockNo, Mark, Rid, Term, VolumeId};
-use ostrakon_core::format::{BlockError, LogEntry, QuorumHead, RegionBlock};
+use ostrakon_core::format::{BlockError, Mark, QuorumHead, RegionBlock};
+use ostrakon_core::{Ballot, BlockNo, LogEntry, Rid, Term, VolumeId};
 
 use super::{Damage, Volume, checksum};
 

@@ -5,9 +5,8 @@ use ostrakon_core::durable::{
     FENCED_CLIENTS_MAX, FIRST_WRITE, LABEL_BLOCKS, Label, MESSAGE_BYTES_MAX, STATE_BYTES_MAX, Spec,
     holds_data, is_of_other_volume, read_label,
 };
-use ostrakon_core::format::Geometry;
-use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::server::stream::Transfer;
+use ostrakon_core::{BlockNo, Geometry};
 
 use super::{OfflineError, StoreHead, Volume, checksum, content};
 use crate::disk::{AlignedBuffer, DeviceFile};

@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use ostrakon_core::format::ids::BootId;
+use ostrakon_core::BootId;
 
 use super::{Region, Volume};
 

@@ -2,8 +2,8 @@
 //!
 //! It has a record for each node that the leader has admitted, and keeps two copies of each block.
 
-use ostrakon_core::format::ids::{BlockNo, VolumeId};
 use ostrakon_core::format::{BlockError, CLIENTS_PER_BLOCK, ClientRecord, TableBlock};
+use ostrakon_core::{BlockNo, VolumeId};
 
 use super::volume::Translation;
 use super::{Damage, Volume, checksum};

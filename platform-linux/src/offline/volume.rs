@@ -8,11 +8,10 @@ use std::thread;
 use std::time::Duration;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
-use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::format::{BlockError, Geometry, SUPER_COPIES, SuperBlock};
-use ostrakon_core::platform::disk::{DiskOutcome, DiskRequest, IoId};
+use ostrakon_core::format::{BlockError, SUPER_COPIES};
 use ostrakon_core::store::Layout;
-use ostrakon_core::superblock::{SuperError, SuperReader, SuperView};
+use ostrakon_core::superblock::SuperReader;
+use ostrakon_core::{BlockNo, DiskOutcome, DiskRequest, Geometry, IoId, SuperBlock, SuperError, SuperView};
 use ostrakon_mirror::blocks::{self, Identity, Label};
 
 use super::error::is_foreign;
@@ -267,7 +266,7 @@ fn read_superblock(device: &DeviceFile, translate: Translation) -> Result<SuperV
 
     let mut reads = 0;
     loop {
-        let request = reader.poll_disk(IoId(reads), ostrakon_core::platform::time::Duration::ZERO);
+        let request = reader.poll_disk(IoId(reads), ostrakon_core::Duration::ZERO);
         let Some(DiskRequest::Read { id, first, .. }) = request else {
             unreachable!("a running reader asks for a read, not for {request:?}");
         };

@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 
-use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::BlockNo;
 use ostrakon_mirror::blocks::place;
 
 use crate::disk::{DeviceFile, IoError};

@@ -10,10 +10,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ostrakon_core::format::ids::{Ballot, Rid};
 use ostrakon_core::format::wire::{Command, Status};
-use ostrakon_core::platform::time::{Duration, Instant};
-use ostrakon_core::server::service::{Reply, Request, Service};
+use ostrakon_core::server::{Reply, Request};
+use ostrakon_core::{Ballot, Duration, Instant, Rid, Service};
 
 use super::chunks::{Arrival, Commands, GetRequest, HOSTS_MAX, Inbox, Published};
 use super::clients::{NEXT_CLIENT, SharedConnections};
@@ -325,7 +324,7 @@ impl Service for Board {
 
 #[cfg(test)]
 mod tests {
-    use ostrakon_core::format::ids::Term;
+    use ostrakon_core::Term;
 
     use super::*;
     use crate::placement::{Directives, HostReport, Obstacle};

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use ostrakon_core::mount::Eagerness;
+use ostrakon_core::Eagerness;
 use serde::{Deserialize, Serialize};
 
 use super::stamps::Announcement;

@@ -3,10 +3,7 @@
 //! (voter health). At most one request is in flight.
 
 use ostrakon_core::format::wire::{RequestId, Status};
-use ostrakon_core::mount::Mount;
-use ostrakon_core::platform::event::Event;
-use ostrakon_core::platform::time::{Duration, Instant};
-use ostrakon_core::server::service::Service;
+use ostrakon_core::{Duration, Event, Instant, Mount, Service};
 
 use super::ServiceSnapshot;
 use super::board;

@@ -3,7 +3,7 @@
 //!
 //! The service keeps running meanwhile, so a write that hangs causes no outage.
 
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 
 use super::{Board, HostReport};
 use crate::program::service::Stamp;

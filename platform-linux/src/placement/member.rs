@@ -6,10 +6,8 @@
 
 use std::io;
 
-use ostrakon_core::format::ids::VolumeId;
-use ostrakon_core::mount::{Eagerness, Leadership};
-use ostrakon_core::platform::event::Event;
-use ostrakon_core::platform::time::{Duration, Instant, earliest};
+use ostrakon_core::platform::earliest;
+use ostrakon_core::{Duration, Eagerness, Event, Instant, Leadership, VolumeId};
 
 use super::bulletin::eagerness;
 use super::chunks::MESSAGE_BYTES_MAX;

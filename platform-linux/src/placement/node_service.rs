@@ -1,10 +1,10 @@
 //! The `Service` of the daemon: the [`Board`], and as its backend either the store or an application.
 
 use ostrakon_core::durable::{Application, Server};
-use ostrakon_core::server::service::{Reply, Request, Service};
 use ostrakon_core::server::stream::Backend;
+use ostrakon_core::server::{Reply, Request};
 use ostrakon_core::store::Store;
-use ostrakon_core::{Ballot, Instant, Rid};
+use ostrakon_core::{Ballot, Instant, Rid, Service};
 
 use super::{Board, VoterMount};
 use crate::host::{HostEvent, LoopExtension, Steering, StoreHeap, StoreNews, WithStore};

@@ -6,11 +6,8 @@
 
 use std::net::SocketAddr;
 
-use ostrakon_core::format::ids::Ballot;
-use ostrakon_core::mount::Mount;
-use ostrakon_core::platform::event::Event;
-use ostrakon_core::platform::time::{Duration, Instant, earliest};
-use ostrakon_core::server::service::NoService;
+use ostrakon_core::platform::earliest;
+use ostrakon_core::{Ballot, Duration, Event, Instant, Mount, NoService};
 
 use super::exchange::Exchange;
 use super::roster::{self, Role, Roster};
@@ -366,7 +363,7 @@ impl Poller {
 
 #[cfg(test)]
 mod tests {
-    use ostrakon_core::format::ids::{Rid, Term};
+    use ostrakon_core::{Rid, Term};
 
     use super::*;
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use ostrakon_core::format::ids::Rid;
+use ostrakon_core::Rid;
 
 use super::background::Background;
 use super::roster::Voter;

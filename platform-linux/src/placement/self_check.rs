@@ -11,8 +11,7 @@ use std::fmt;
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
-use ostrakon_core::format::LogEntry;
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant, LogEntry};
 
 use super::MountId;
 use super::background::Background;

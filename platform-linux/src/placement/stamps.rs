@@ -9,7 +9,7 @@
 
 use std::path::{Path, PathBuf};
 
-use ostrakon_core::format::ids::VolumeId;
+use ostrakon_core::VolumeId;
 use serde::{Deserialize, Serialize};
 
 use super::StateDir;

@@ -5,8 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use ostrakon_core::format::ids::VolumeId;
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::{Duration, VolumeId};
 
 use super::stamps::StampRecord;
 use super::{CloneRecord, Directives};

@@ -1,9 +1,7 @@
 //! Emits the `successors` event whenever the set of hosts that could take over changes. `ClusterView`
 //! computes that set, and the gauge of the same name is derived from the event.
 
-use ostrakon_core::format::ids::Ballot;
-use ostrakon_core::platform::time::{Duration, Instant};
-use ostrakon_core::{Mount, Service};
+use ostrakon_core::{Ballot, Duration, Instant, Mount, Service};
 
 use super::roster::Roster;
 use super::{ClusterView, ServiceSnapshot};

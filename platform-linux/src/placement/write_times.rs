@@ -7,11 +7,9 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use ostrakon_core::format::ids::VolumeId;
 use ostrakon_core::format::wire::{Command, RequestId, Status};
-use ostrakon_core::mount::Mount;
-use ostrakon_core::platform::event::Event;
-use ostrakon_core::platform::time::{Duration, Instant, earliest};
+use ostrakon_core::platform::earliest;
+use ostrakon_core::{Duration, Event, Instant, Mount, VolumeId};
 
 use super::background::Background;
 use super::{NodeService, StateDir};

@@ -16,7 +16,7 @@ use std::process::Child;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ostrakon_core::platform::time::Instant;
+use ostrakon_core::Instant;
 use rustix::process::{Pid, Signal, WaitOptions};
 
 use super::keeper;

@@ -4,7 +4,7 @@
 //! The job's own processes may take as long as they need. A daemon is stopped soon after them. After a signal,
 //! the job stops like a service.
 
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getpid, test_kill_process_group};
 

@@ -48,7 +48,6 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
-use ostrakon_core::platform::time;
 use rustix::fs::Access;
 
 use crate::leftovers::Disks;
@@ -128,12 +127,12 @@ impl ProgramOptions {
     }
 
     /// How long the program may take to end after it was asked to.
-    pub(crate) const fn stop_time(&self, kind: StopKind) -> time::Duration {
+    pub(crate) const fn stop_time(&self, kind: StopKind) -> ostrakon_core::Duration {
         let time = match kind {
             StopKind::Planned => self.service.stop_time,
             StopKind::Unplanned => self.service.unplanned_stop_time,
         };
-        time::Duration::from_millis(time.as_millis() as u64)
+        ostrakon_core::Duration::from_millis(time.as_millis() as u64)
     }
 }
 

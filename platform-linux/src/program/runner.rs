@@ -11,8 +11,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 
-use ostrakon_core::format::ids::Ballot;
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Ballot, Duration, Instant};
 use rustix::net::SendFlags;
 
 use super::monitor::RunMonitor;
@@ -502,7 +501,7 @@ pub(super) fn send_command(socket: &UnixStream, order: SupervisorCommand) {
 #[cfg(test)]
 mod tests {
     use ostrakon_core::bounds::DEPOSED_TIME;
-    use ostrakon_core::format::ids::{Rid, Term, VolumeId};
+    use ostrakon_core::{Rid, Term, VolumeId};
 
     use super::*;
     use crate::program::service::{Health, Service};

@@ -11,9 +11,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use ostrakon_core::format::ids::{Ballot, Rid, VolumeId};
-use ostrakon_core::platform::event::Event;
-use ostrakon_core::store;
+use ostrakon_core::{Ballot, Event, Rid, VolumeId, store};
 use rustix::fs::{Mode, OFlags};
 
 use super::describe::kind_and_message;
@@ -415,8 +413,7 @@ fn write(path: &Path, text: &str) -> std::io::Result<File> {
 
 #[cfg(test)]
 mod tests {
-    use ostrakon_core::format::ids::Term;
-    use ostrakon_core::platform::event::Fault;
+    use ostrakon_core::{Fault, Term};
 
     use super::*;
     use crate::fence::{FenceReport, How};

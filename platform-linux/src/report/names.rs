@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use ostrakon_core::format::ids::Rid;
+use ostrakon_core::Rid;
 use serde_json::{Map, Value, json};
 
 use crate::untrusted::printable;
@@ -60,8 +60,7 @@ impl Names {
 
 #[cfg(test)]
 mod tests {
-    use ostrakon_core::format::ids::{Ballot, Term, VolumeId};
-    use ostrakon_core::platform::event::Event;
+    use ostrakon_core::{Ballot, Event, Term, VolumeId};
 
     use super::*;
     use crate::host::{HostEvent, Notice};

@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use ostrakon_core::platform::event::Event;
+use ostrakon_core::Event;
 
 use super::Description;
 use crate::host::{HostEvent, Notice, Part};

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 
 /// The same text is logged at most [`LINES_MAX`] times within this time.
 const WINDOW: Duration = Duration::from_secs(10);

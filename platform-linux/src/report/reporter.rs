@@ -3,9 +3,7 @@
 
 use std::net::SocketAddr;
 
-use ostrakon_core::format::ids::{Rid, VolumeId};
-use ostrakon_core::platform::event::{Event, Fault};
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::{Duration, Event, Fault, Rid, VolumeId};
 
 use super::repeats::RepeatLimiter;
 use super::{Metrics, Narrator, Notify, Printer, priority};

@@ -1,7 +1,7 @@
 //! The Prometheus gauges of a host that runs a service: ready, healthy and in maintenance.
 //! `metrics` feeds them the node's events, and writes them out.
 
-use ostrakon_core::platform::event::Event;
+use ostrakon_core::Event;
 
 use crate::host::{HostEvent, Notice};
 use crate::program::{Condition, RunnerEvent};

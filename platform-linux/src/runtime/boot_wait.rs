@@ -1,8 +1,7 @@
 //! The file that tells a restarted voter, and `ostrakon status`, until when this boot waits for a volume's last
 //! leader. It has the boot ID, because not every runtime directory is emptied by a reboot.
 
-use ostrakon_core::format::ids::VolumeId;
-use ostrakon_core::platform::time::Instant;
+use ostrakon_core::{Instant, VolumeId};
 
 use super::{RuntimeDir, check_trusted, write_note};
 use crate::machine;

@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::time::SystemTime;
 
 use ostrakon_core::durable::FENCED_CLIENTS_MAX;
-use ostrakon_core::format::ids::{Rid, VolumeId};
+use ostrakon_core::{Rid, VolumeId};
 
 use super::{Found, MountLock, Note, RuntimeDir, check_trusted, entries, is_client, probe_lock};
 use crate::sys::inspect;

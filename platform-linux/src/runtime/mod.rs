@@ -28,7 +28,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use ostrakon_core::format::ids::{Ballot, Rid, VolumeId};
+use ostrakon_core::{Ballot, Rid, VolumeId};
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;

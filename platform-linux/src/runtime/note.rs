@@ -6,7 +6,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use ostrakon_core::format::ids::VolumeId;
+use ostrakon_core::VolumeId;
 
 use super::{MountLock, RuntimeDir, check_trusted};
 use crate::sys::inspect::{self, entries};

@@ -6,8 +6,8 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
-use ostrakon_core::format::ids::{Rid, VolumeId};
 use ostrakon_core::store::SeatNumber;
+use ostrakon_core::{Rid, VolumeId};
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 

@@ -1,6 +1,6 @@
 use std::os::unix::fs::PermissionsExt;
 
-use ostrakon_core::format::ids::Term;
+use ostrakon_core::Term;
 
 use super::*;
 

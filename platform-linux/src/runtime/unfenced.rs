@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::fs;
 use std::path::PathBuf;
 
-use ostrakon_core::format::ids::{Ballot, Rid, VolumeId};
+use ostrakon_core::{Ballot, Rid, VolumeId};
 
 use super::{RuntimeDir, check_trusted};
 use crate::sys::inspect;

@@ -1,6 +1,6 @@
 //! The preflight checks of a fenced client's data disks. They are those of a voter's storage.
 
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::Duration;
 
 use super::{Finding, Findings, Hazard, Options, advice, io_timeout};
 use crate::disk::Stack;

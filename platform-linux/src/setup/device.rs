@@ -6,8 +6,7 @@ use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Instant;
 
-use ostrakon_core::format::LogEntry;
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::{Duration, LogEntry};
 
 use super::rules::WATCHDOG_OR_AGENT;
 use super::{Cause, Failure, Findings, Hazard, Options, Setup, TestDeviceOptions, Topic, advice};

@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::BlockNo;
 
 use super::{Findings, Options, Topic};
 use crate::clock;

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use ostrakon_core::format::ids::VolumeId;
+use ostrakon_core::VolumeId;
 use rustix::fs::Access;
 
 use super::{Cause, Findings, Options, Setup, Topic, boot_mounts, hold_port};

@@ -10,8 +10,7 @@
 //!
 //! Every running voter also repeats the checks in `risks`.
 
-use ostrakon_core::format::LogEntry;
-use ostrakon_core::format::ids::VolumeId;
+use ostrakon_core::{LogEntry, VolumeId};
 
 use super::hazard::Deployment;
 use super::{Finding, Findings, Level, Options, Setup, Topic};

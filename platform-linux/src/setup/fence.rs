@@ -1,7 +1,7 @@
 //! Preflight checks of the fence agents, the fence map and SCSI reservations. A missing file is a host
 //! error and not a usage error, because it may appear later, for example when a filesystem is mounted.
 
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::Duration;
 
 use super::{Cause, Findings, Hazard, Options, Topic};
 use crate::clock;

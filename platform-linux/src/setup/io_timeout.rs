@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::Duration;
 
 use super::{Options, advice};
 use crate::fence::longest_stall;

@@ -51,14 +51,12 @@ pub(crate) use image_mode::protect_images;
 pub(crate) use io_timeout::{IO_TIMEOUT_DEFAULT, late_write_time};
 pub(crate) use mirror::COPY_ADDR;
 pub(crate) use options::{Fence, Options, ServiceOptions, TestDeviceOptions};
+use ostrakon_core::{Ballot, LogEntry, Rid, Term, VolumeId};
 pub(crate) use own_unit::{FileUsage, NeededFile, OwnUnit, UnitProblem};
 pub(crate) use port::{hold_port, hold_port_of};
 pub(crate) use risks::ReplicatedVolume;
 #[cfg(test)]
 pub(crate) use service::report_namespaces;
-
-use ostrakon_core::format::LogEntry;
-use ostrakon_core::format::ids::{Ballot, Rid, Term, VolumeId};
 
 use crate::clock;
 use crate::fence::{FenceConfig, FenceMap};

@@ -6,11 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use ostrakon_core::bounds::DEAD_AFTER_MIN;
-use ostrakon_core::format::FenceParam;
-use ostrakon_core::format::ids::Rid;
-use ostrakon_core::platform::config::{Config, VoterConfig};
-use ostrakon_core::platform::time::Duration;
 use ostrakon_core::store::{SeatHolder, SeatNumber};
+use ostrakon_core::{Config, Duration, FenceParam, Rid, VoterConfig};
 use ostrakon_mirror::UndoPolicy;
 
 use super::{Hazard, unit};

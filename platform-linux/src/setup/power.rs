@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ostrakon_core::format::LogEntry;
+use ostrakon_core::LogEntry;
 
 use super::finding::TopicFindings;
 use super::{Findings, Options, Topic};

@@ -4,7 +4,7 @@
 use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
 
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::Duration;
 
 use super::{Cause, Findings, Options, ServiceOptions, Topic, commands};
 use crate::clock;

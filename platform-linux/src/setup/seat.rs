@@ -1,7 +1,7 @@
 //! Preflight checks for a `--no-fence` volume, which has two leader slots, called *seats*.
 //! The voter's options must match the kind of volume, and its seat must be free or its own.
 
-use ostrakon_core::format::ids::HostId;
+use ostrakon_core::HostId;
 use ostrakon_core::store::{SeatHolder, SeatNumber};
 
 use super::{Cause, Findings, Options, Topic};

@@ -6,7 +6,7 @@
 use std::error::Error;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::BlockNo;
 
 use super::device::FIND_DISK;
 use super::{Findings, Options, Topic, disk_probe};

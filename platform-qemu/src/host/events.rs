@@ -3,7 +3,7 @@
 
 use core::fmt::{self, Display};
 
-use ostrakon_core::platform::event::Event;
+use ostrakon_core::Event;
 
 use crate::control::Control;
 use crate::log::{Debug, info, warning};

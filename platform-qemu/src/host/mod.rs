@@ -4,10 +4,11 @@
 mod events;
 
 use heapless::Deque;
+use ostrakon_core::platform::earliest;
 use ostrakon_core::server::{ClientSlot, ConnSlot};
 use ostrakon_core::{
     Config, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, Memory, Mount,
-    Remains, Unmounted, platform::time::earliest,
+    Remains, Unmounted,
 };
 use ostrakon_devices::{Disk, Entropy, Exit, Nic, TakeOnce};
 use ostrakon_kit::tcp::{Tcp, TcpMemory};

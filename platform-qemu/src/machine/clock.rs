@@ -1,7 +1,7 @@
 //! The image's monotonic clock, from the CPU's time stamp counter (TSC). It is calibrated at boot against
 //! the local APIC timer, which has a fixed rate under QEMU.
 
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 
 use super::interrupts;
 

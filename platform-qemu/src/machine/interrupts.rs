@@ -6,7 +6,7 @@
 
 use core::arch::{asm, naked_asm};
 
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 use ostrakon_devices::{Exit, TakeOnce};
 
 use super::boot::boot_gdt;

@@ -3,7 +3,7 @@
 //! The watchdog has two stages, each with a timer. Only the end of the second stage resets the
 //! machine. Feeding starts the first stage again.
 
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 
 use super::mmio::Register;
 use super::pci::{Function, Model};

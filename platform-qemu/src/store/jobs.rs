@@ -6,7 +6,7 @@
 use core::fmt::{self, Display, Write};
 
 use heapless::{Deque, String, Vec};
-use ostrakon_core::format::ids::Rid;
+use ostrakon_core::Rid;
 use ostrakon_core::store::{
     Application, Client, Compare, Failure, Field, Item, Keys, Lane, LeaseId, Op, Piece, Relation, Request,
     Role, Watch,

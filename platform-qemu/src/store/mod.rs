@@ -5,11 +5,10 @@ mod jobs;
 mod sizes;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::Rid;
-use ostrakon_core::server::service::NoService;
 use ostrakon_core::store::{
     Areas, Block, CallSlot, Client, Frame, Layout, Notice, Parallel, SeatSlot, Store, WithStreams,
 };
+use ostrakon_core::{NoService, Rid};
 use ostrakon_devices::TakeOnce;
 
 use crate::control::Control;

@@ -10,16 +10,16 @@ use std::process::{Command, ExitCode};
 use ostrakon_boards::{Pair, Role, Setup};
 use ostrakon_core::bounds::{BLOCK_BYTES, REGION_BLOCKS};
 use ostrakon_core::election::Election;
-use ostrakon_core::format::ids::{Ballot, BlockNo, BootId, HostId, Rid, Term, VolumeId, VolumeKey, WriteNr};
 use ostrakon_core::format::{
-    CLIENTS_PER_BLOCK, ClientRecord, FenceParam, Geometry, LogEntry, QuorumHead, SUPER_COPIES, SuperBlock,
-    VoteKind, encode_quorum, encode_table_block,
+    CLIENTS_PER_BLOCK, ClientRecord, QuorumHead, SUPER_COPIES, VoteKind, WriteNr, encode_quorum,
+    encode_table_block,
 };
 use ostrakon_core::platform::checksum::{Checksum, portable};
-use ostrakon_core::platform::config::{Config, VoterConfig};
-use ostrakon_core::platform::disk::{DiskOutcome, DiskRequest};
-use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_core::superblock::SuperStore;
+use ostrakon_core::{
+    Ballot, BlockNo, BootId, Config, DiskOutcome, DiskRequest, Duration, FenceParam, Geometry, HostId,
+    Instant, LogEntry, Rid, SuperBlock, Term, VolumeId, VolumeKey, VoterConfig,
+};
 use ostrakon_harness::failure::{During, Failure, Result, ensure, exit};
 use ostrakon_harness::processes::is_installed;
 

@@ -1,8 +1,7 @@
 //! A healthy pair runs undisturbed, and its writes are counted. All times are virtual, and fencing a board
 //! that has power panics.
 
-use ostrakon_core::platform::event::GaveUp;
-use ostrakon_core::{Duration, Event};
+use ostrakon_core::{Duration, Event, GaveUp};
 use ostrakon_kit::kv::Slot;
 
 use crate::hardware::FenceState;

@@ -2,13 +2,13 @@
 
 use arbitrary::{Result, Unstructured};
 use ostrakon_core::bounds::{BLOCK_BYTES, TERM_MAX};
-use ostrakon_core::format::ids::{BlockNo, VolumeId};
 use ostrakon_core::format::{
-    BlockError, CLIENTS_PER_BLOCK, Doorbell, LogEntry, QuorumHead, RegionBlock, Shortener, SuperBlock,
-    TableBlock, encode_empty, encode_quorum, encode_table_block, expand_blocks, identify, intact_header,
-    is_whole, names_volume, stated_sectors,
+    BlockError, CLIENTS_PER_BLOCK, Doorbell, QuorumHead, RegionBlock, Shortener, TableBlock, encode_empty,
+    encode_quorum, encode_table_block, expand_blocks, identify, intact_header, is_whole, names_volume,
+    stated_sectors,
 };
 use ostrakon_core::platform::checksum::padded;
+use ostrakon_core::{BlockNo, LogEntry, SuperBlock, VolumeId};
 
 use crate::any::{any_bell, any_head, any_log, any_record, any_super, maybe};
 use crate::mutate::{checksum, damage, repair};

@@ -6,10 +6,9 @@ use ostrakon_core::durable::{
     Application, Buffer, Client, Error, Request, Server, Spec, Stored, holds_data, is_of_other_volume,
     read_label,
 };
-use ostrakon_core::format::ids::Term;
 use ostrakon_core::server::stream::{Action, Backend, Caller, FrameBuffer, Seat, Site, Transfer};
 use ostrakon_core::testing::rid;
-use ostrakon_core::{BlockNo, DiskOutcome, Instant, Rid, VolumeId};
+use ostrakon_core::{BlockNo, DiskOutcome, Instant, Rid, Term, VolumeId};
 
 const SPEC: Spec = Spec::new("log", 1, 9_000, 16);
 const NOW: Instant = Instant(0);

@@ -6,13 +6,14 @@
 
 use arbitrary::{Arbitrary, Result, Unstructured};
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
+use ostrakon_core::format::Fingerprint;
 use ostrakon_core::format::hello::{
     CHALLENGE_BYTES, HANDSHAKE, HELLO_BYTES, HELLO_HEAD_BYTES, Offer, REPLY_BYTES, hello, hello_head,
 };
-use ostrakon_core::format::ids::{Fingerprint, VolumeId, VolumeKey};
 use ostrakon_core::session::handshake::{
     Arrived, Broken, Entropy, Heard, Initiator, KeyPair, Responder, Secret,
 };
+use ostrakon_core::{VolumeId, VolumeKey};
 
 use crate::any::any_offer;
 use crate::mutate::damage;

@@ -28,7 +28,10 @@ pub mod volume;
 // Generators of core's property tests. They refer to core's modules by the names that core uses.
 #[path = "../../../core/src/format/tests/any.rs"]
 pub(crate) mod any;
-use ostrakon_core::{bounds, format, platform};
+use ostrakon_core::{
+    Ballot, BootId, Duration, FenceParam, Geometry, HostId, LogEntry, Rid, SuperBlock, Term, VolumeId,
+    VolumeKey, bounds, format,
+};
 
 use arbitrary::{Result, Unstructured};
 

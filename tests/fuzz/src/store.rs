@@ -6,11 +6,10 @@ use std::collections::BTreeMap;
 use arbitrary::{Result, Unstructured};
 use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use ostrakon_core::format::Kind;
-use ostrakon_core::format::ids::Term;
 use ostrakon_core::server::stream::{Action, Backend, Caller, FrameBuffer, Phase, Seat, Site};
 use ostrakon_core::store::*;
 use ostrakon_core::testing::VOLUME;
-use ostrakon_core::{BlockNo, DiskOutcome, Duration, Geometry, Instant, Rid, SuperBlock, VolumeKey};
+use ostrakon_core::{BlockNo, DiskOutcome, Duration, Geometry, Instant, Rid, SuperBlock, Term, VolumeKey};
 
 use crate::mutate::{checksum, damage, repair};
 

@@ -1,8 +1,7 @@
 //! Reads the superblock for clients that look for a server.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::platform::disk::{DiskError, DiskRequest, IoId};
+use ostrakon_core::{BlockNo, DiskError, DiskRequest, IoId};
 use ostrakon_harness::failure::{Failure, Result};
 use ostrakon_linux::disk::{AlignedBuffer, DeviceFile};
 

@@ -8,15 +8,10 @@ use std::time::Duration;
 
 use mio::{Events, Poll, Registry, Token};
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::mount::{Leadership, Mount, Platform, Remains};
-use ostrakon_core::platform::config::Config;
-use ostrakon_core::platform::disk::{DiskOutcome, DiskRequest};
-use ostrakon_core::platform::event::{Event, Unmounted};
-use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
-use ostrakon_core::platform::net::{Closed, ConnId, NetRequest};
-use ostrakon_core::platform::time::Instant;
-use ostrakon_core::server::Memory;
-use ostrakon_core::server::service::{NoService, Service};
+use ostrakon_core::{
+    Closed, Config, ConnId, DiskOutcome, DiskRequest, Event, FenceOutcome, FenceRequest, Instant, Leadership,
+    Memory, Mount, NetRequest, NoService, Platform, Remains, Service, Unmounted,
+};
 use ostrakon_harness::failure::{During, Result};
 use ostrakon_linux::{clock, entropy, machine, offline};
 

@@ -6,10 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
-use ostrakon_core::mount::Mount;
-use ostrakon_core::platform::net::{Closed, ConnId, NetRequest};
-use ostrakon_core::platform::time::Instant;
-use ostrakon_core::server::service::NoService;
+use ostrakon_core::{Closed, ConnId, Instant, Mount, NetRequest, NoService};
 use ostrakon_linux::clock;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, ipproto, socket_with};
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, MESSAGE_BYTES_MAX, TRANSFER_BLOCKS_MAX};
-use ostrakon_core::server::service::{Reply, Request};
 use ostrakon_core::server::stream::{Backend, Caller};
+use ostrakon_core::server::{Reply, Request};
 use ostrakon_core::store::SeatNumber;
 use ostrakon_core::{
     Ballot, Closed, Config, ConnId, DiskError, DiskOutcome, DiskRequest, Duration, Event, FenceOutcome,

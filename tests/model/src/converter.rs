@@ -5,12 +5,12 @@ use core::net::{Ipv4Addr, SocketAddr};
 use ostrakon_core::election::rules::log::Log;
 use ostrakon_core::election::rules::seal::SealCheck;
 use ostrakon_core::election::rules::succession;
-use ostrakon_core::format::ids::{
-    Ballot, BlockNo, BootId, Fingerprint, HostId, Mark, Rid, Term, VolumeId, VolumeKey, WriteNr,
+use ostrakon_core::format::{Fingerprint, Mark, WriteNr};
+use ostrakon_core::superblock::belief;
+use ostrakon_core::{
+    Ballot, BlockNo, BootId, Copies, Duration, FenceParam, Geometry, HostId, LogEntry, Rid, SuperBlock,
+    SuperView, Term, VolumeId, VolumeKey,
 };
-use ostrakon_core::format::{FenceParam, Geometry, LogEntry, SuperBlock};
-use ostrakon_core::platform::time::Duration;
-use ostrakon_core::superblock::{Copies, SuperView, belief};
 
 use crate::config::Config;
 use crate::state::{Ballots, Process, State, Super, members, seen};

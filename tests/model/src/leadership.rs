@@ -3,8 +3,7 @@
 
 use ostrakon_core::election::rules::log::Log;
 use ostrakon_core::election::rules::succession::{self, Stopping};
-use ostrakon_core::format::SuperBlock;
-use ostrakon_core::superblock::SuperView;
+use ostrakon_core::{SuperBlock, SuperView};
 
 use crate::action::Action;
 use crate::state::{Ballots, LateUpdate, LateWrite, Process, Stage, State, Step, Super, members};
@@ -211,7 +210,7 @@ impl World<'_> {
         next: &mut State,
         state: &SuperBlock,
         first: u8,
-        change: impl FnOnce(&mut SuperBlock, ostrakon_core::format::ids::Ballot),
+        change: impl FnOnce(&mut SuperBlock, ostrakon_core::Ballot),
     ) {
         let me = &mut next.processes[p];
         let mut update = *state;

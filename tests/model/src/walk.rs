@@ -1,7 +1,7 @@
 //! The steps in the region: collect, merge, decide, write (R1, R2, R4, R5, R10 to R12).
 
+use ostrakon_core::SuperView;
 use ostrakon_core::election::rules::succession;
-use ostrakon_core::superblock::SuperView;
 
 use crate::action::Action;
 use crate::state::{Ballots, Block, LATE_WRITES_MAX, LateWrite, Process, Stage, State, Step, members, seen};

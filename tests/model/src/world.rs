@@ -1,7 +1,7 @@
 //! The successors of a state: every possible next step of each process, and of everything in
 //! flight.
 
-use ostrakon_core::superblock::SuperView;
+use ostrakon_core::SuperView;
 
 use crate::action::{Action, Violation};
 use crate::config::Config;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::time::Duration;
 
-use ostrakon_core::server::service::{Reply, Request};
+use ostrakon_core::server::{Reply, Request};
 use ostrakon_core::{Ballot, FenceParam, Rid, Service, VoterConfig};
 use ostrakon_harness::fixture::{Fixture, free_addr};
 use ostrakon_linux::disk::Access;

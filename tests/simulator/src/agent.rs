@@ -6,9 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ostrakon_core::format::ids::Ballot;
-use ostrakon_core::platform::fence::{FenceOutcome, FenceStatus};
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Ballot, Duration, FenceOutcome, FenceStatus, Instant};
 
 use super::clock::Time;
 use super::dice::Dice;

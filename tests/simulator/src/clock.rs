@@ -1,6 +1,6 @@
 //! A host's clock. It has its own rate, starts at any time, and may jump forward.
 
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 
 use super::dice::MILLION;
 

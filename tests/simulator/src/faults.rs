@@ -1,8 +1,8 @@
 //! The faults and repairs of a world, for scenarios and for random runs. Each returns whether it
 //! has changed anything.
 
+use ostrakon_core::BlockNo;
 use ostrakon_core::format::SUPER_COPIES;
-use ostrakon_core::format::ids::BlockNo;
 
 use super::clock::Time;
 use super::disk::{Area, Path};

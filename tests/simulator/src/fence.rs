@@ -1,9 +1,7 @@
 //! The fence service: what a platform does to silence an earlier leader, and what it reports.
 
 use ostrakon_core::bounds::DEAD_AFTER_MIN;
-use ostrakon_core::format::ids::Ballot;
-use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::{Ballot, Duration, FenceOutcome, FenceRequest};
 
 use super::clock::Time;
 use super::host::{Input, ProcId, host_id};

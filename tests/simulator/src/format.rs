@@ -1,10 +1,10 @@
 //! Formats a volume in memory, as `ostrakon format` does on a device.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::VolumeFormat;
-use ostrakon_core::format::ids::{BlockNo, Fingerprint, Mark, VolumeId, VolumeKey};
-use ostrakon_core::format::{Doorbell, Geometry, SUPER_COPIES, SuperBlock, encode_empty, encode_table_block};
+use ostrakon_core::format::{Doorbell, SUPER_COPIES, encode_empty, encode_table_block};
+use ostrakon_core::format::{Fingerprint, Mark, VolumeFormat};
 use ostrakon_core::store::{Layout, NewStore};
+use ostrakon_core::{BlockNo, Geometry, SuperBlock, VolumeId, VolumeKey};
 
 use super::checksum::checksum;
 use super::dice::Dice;

@@ -3,16 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 
-use ostrakon_core::format::FenceParam;
-use ostrakon_core::format::ids::{Ballot, BootId, HostId, Rid};
-use ostrakon_core::platform::config::{Config, VoterConfig};
-use ostrakon_core::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
-use ostrakon_core::platform::event::Unmounted;
-use ostrakon_core::platform::fence::FenceOutcome;
-use ostrakon_core::platform::net::ConnId;
-use ostrakon_core::platform::time::{Duration, Instant};
-use ostrakon_core::session::handshake::SEED_BYTES;
-use ostrakon_core::{Elector, Mount};
+use ostrakon_core::{
+    Ballot, BootId, Config, ConnId, DiskError, DiskOutcome, DiskRequest, Duration, Elector, FenceOutcome,
+    FenceParam, HostId, Instant, IoId, Mount, Rid, SEED_BYTES, Unmounted, VoterConfig,
+};
 
 use super::checksum::{checksum, padded};
 use super::clock::{Clock, Time};

@@ -1,6 +1,6 @@
 //! The end of a random run: all nodes leave, and the volume must be clean.
 
-use ostrakon_core::format::ids::Rid;
+use ostrakon_core::Rid;
 
 use super::world::{SimEvent, World, violate};
 

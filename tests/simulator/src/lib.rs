@@ -1,6 +1,6 @@
 //! The simulator. One seed decides everything. The same seed gives the same run, byte for byte.
 //!
-//! Every host runs the real [`Mount`](ostrakon_core::mount::Mount). Everything else is simulated:
+//! Every host runs the real [`Mount`](ostrakon_core::Mount). Everything else is simulated:
 //!
 //! - [`world`]: virtual time, the queue of future events, the hosts, and the step to the next
 //!   event.

@@ -1,7 +1,7 @@
 //! Permanent failures: the loss of the whole region, and unwritable blocks.
 
+use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::format::{Kind, SUPER_COPIES};
 
 use super::disk::Area;

@@ -1,14 +1,12 @@
 //! The state machine in a process: a real node, an elector, or a node under the 2019 rules, behind one
 //! interface.
 
-use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::format::wire::{Command, RequestId};
-use ostrakon_core::platform::disk::{DiskOutcome, IoId};
-use ostrakon_core::platform::fence::FenceOutcome;
-use ostrakon_core::platform::net::ConnId;
-use ostrakon_core::platform::time::Instant;
-use ostrakon_core::server::{ClientSlot, ConnSlot, Memory, unauthenticated_for};
-use ostrakon_core::{Elector, ElectorPlatform, Mount, Platform};
+use ostrakon_core::server::{ClientSlot, ConnSlot, unauthenticated_for};
+use ostrakon_core::{
+    Ballot, ConnId, DiskOutcome, Elector, ElectorPlatform, FenceOutcome, Instant, IoId, Memory, Mount,
+    Platform,
+};
 
 use super::of2019;
 use super::service::{Act, Adder};

@@ -4,15 +4,10 @@ use std::collections::BTreeMap;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::wire::{RequestId, Status};
-use ostrakon_core::mount::{Leadership, Mount, Platform, Remains};
-use ostrakon_core::platform::disk::DiskRequest;
-use ostrakon_core::platform::event::{Event, Fault};
-use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
-use ostrakon_core::platform::net::{Closed, ConnId, NetRequest, ProofOfDeath};
-use ostrakon_core::platform::time::Instant;
-use ostrakon_core::server::Memory;
-use ostrakon_core::server::service::Service;
-use ostrakon_core::{Elector, ElectorPlatform};
+use ostrakon_core::{
+    Closed, ConnId, DiskRequest, Elector, ElectorPlatform, Event, Fault, FenceOutcome, FenceRequest, Instant,
+    Leadership, Memory, Mount, NetRequest, Platform, ProofOfDeath, Remains, Service,
+};
 
 use super::disk::{Area, PendingIo};
 use super::host::{ProcId, SPIN_MAX};

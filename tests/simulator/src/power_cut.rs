@@ -461,7 +461,7 @@ mod tests {
             let state = *world.check.super_block().expect("it stands");
             let blocks = u64::from(state.geometry.clients_blocks);
             let at = state.geometry.clients.0;
-            for at in (at..at + 2 * blocks).map(ostrakon_core::format::ids::BlockNo) {
+            for at in (at..at + 2 * blocks).map(ostrakon_core::BlockNo) {
                 let mut block = vec![0; ostrakon_core::bounds::BLOCK_BYTES];
                 ostrakon_core::format::encode_table_block(
                     1 << 20,

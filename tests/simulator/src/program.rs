@@ -4,9 +4,7 @@
 //! The program outlives the node's process. It ends when it is told to, when it is fenced, when
 //! its host loses power, or, under a lease, when the lease ends.
 
-use ostrakon_core::format::ids::Ballot;
-use ostrakon_core::mount::{Leadership, Remains};
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Ballot, Duration, Instant, Leadership, Remains};
 
 use super::clock::Time;
 use super::dice::Dice;

@@ -1,8 +1,8 @@
 //! Records faults, votes and changes of the superblock for a drawing. Nodes do not report these. Nothing is
 //! recorded if no drawing is wanted.
 
-use ostrakon_core::format::ids::{Ballot, BlockNo, Rid, Term};
-use ostrakon_core::format::{RegionBlock, SuperBlock, VoteKind};
+use ostrakon_core::format::{RegionBlock, VoteKind};
+use ostrakon_core::{Ballot, BlockNo, Rid, SuperBlock, Term};
 
 use super::checksum::checksum;
 use super::clock::Time;

@@ -4,8 +4,8 @@
 //! --rules-off`, `tests/simulator/tests/rules_off.rs`). The latter file lists the rules without a scenario, and why
 //! they have none.
 
+use ostrakon_core::Event;
 use ostrakon_core::format::SUPER_COPIES;
-use ostrakon_core::platform::event::Event;
 use ostrakon_core::safety::Rule;
 
 use super::disk::{Area, WriteFault};

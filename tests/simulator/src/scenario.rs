@@ -17,8 +17,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use ostrakon_core::format::ids::Ballot;
-use ostrakon_core::platform::event::{Event, Unmounted};
+use ostrakon_core::{Ballot, Event, Unmounted};
 use ostrakon_seeds::{SEED_VARIABLE, Scale, Selection};
 
 use super::clock::Time;

@@ -7,12 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::Rid;
-use ostrakon_core::format::{Kind, SuperBlock};
-use ostrakon_core::platform::event::Event;
+use ostrakon_core::format::Kind;
 use ostrakon_core::store::rules::{Marker, SEAT_TURNS};
 use ostrakon_core::store::tools::Codec;
 use ostrakon_core::store::{SeatHolder, SeatNumber};
+use ostrakon_core::{Event, Rid, SuperBlock};
 
 use super::checksum::checksum;
 use super::clock::Time;

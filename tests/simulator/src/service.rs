@@ -1,9 +1,9 @@
 //! The service of every simulated node. It adds numbers, and remembers its ballot at each action.
 
-use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::format::wire::{Command, Status};
-use ostrakon_core::server::service::{Reply, Request, Service};
 use ostrakon_core::server::stream::{Backend, Caller};
+use ostrakon_core::server::{Reply, Request};
+use ostrakon_core::{Ballot, Service};
 
 use super::durable::Endpoints;
 use super::store::Ends;
@@ -72,7 +72,7 @@ impl Service for Adder {
         Reply::Now(Status::Ok, 8)
     }
 
-    fn client_gone(&mut self, _client: ostrakon_core::format::ids::Rid) {}
+    fn client_gone(&mut self, _client: ostrakon_core::Rid) {}
 
     /// The runs with an allocator also cover the delayed start of a service.
     fn tolerates_late_writes(&self) -> bool {

@@ -1,8 +1,7 @@
 //! Mixed failure-detection settings, peer signals, and the two properties of stability: while all hosts
 //! are healthy, none is fenced and elections are bounded.
 
-use ostrakon_core::PeerSignal;
-use ostrakon_core::format::ids::Ballot;
+use ostrakon_core::{Ballot, PeerSignal};
 
 use super::clock::Time;
 use super::dice::Dice;

@@ -1,7 +1,7 @@
 //! Per-run statistics, for the summary of many runs.
 
+use ostrakon_core::BlockNo;
 use ostrakon_core::format::Kind;
-use ostrakon_core::format::ids::BlockNo;
 
 use super::clock::Time;
 

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use ostrakon_core::bounds::{LOG_ENTRIES_MAX, Limits, VOTERS_MAX};
 use ostrakon_core::format::RegionBlock;
-use ostrakon_core::format::ids::{Ballot, BlockNo};
 use ostrakon_core::platform::checksum::portable;
+use ostrakon_core::{Ballot, BlockNo};
 
 use super::clock::Time;
 use super::dice::Dice;

@@ -3,8 +3,7 @@
 
 use std::ops::AddAssign;
 
-use ostrakon_core::format::ids::{Ballot, Term};
-use ostrakon_core::platform::event::Event;
+use ostrakon_core::{Ballot, Event, Term};
 
 /// The elections of some runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

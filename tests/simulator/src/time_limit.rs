@@ -1,7 +1,7 @@
 //! Time limits of a healthy world. They are in virtual time, so a busy machine does not matter.
 
+use ostrakon_core::Duration;
 use ostrakon_core::bounds::{EVICTED_FAREWELL_TIME, STEP_DOWN_LATE_MAX};
-use ostrakon_core::platform::time::Duration;
 
 use super::clock::Time;
 use super::host::{ProcId, STEP_DOWN_MS};

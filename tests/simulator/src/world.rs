@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::fmt;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, MESSAGE_BYTES_MAX};
-use ostrakon_core::format::ids::{Ballot, Rid, VolumeId};
-use ostrakon_core::platform::event::Event;
+use ostrakon_core::{Ballot, Event, Rid, VolumeId};
 
 use super::agent::{AgentStep, Agents};
 use super::check::Check;

@@ -6,11 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ostrakon_core::Rid;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::durable::Stored;
-use ostrakon_core::format::ids::{Ballot, BlockNo, Term};
 use ostrakon_core::server::stream::Site;
+use ostrakon_core::{Ballot, BlockNo, Rid, Term};
 
 use super::checksum::checksum;
 use super::clock::Time;

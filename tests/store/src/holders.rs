@@ -1,10 +1,9 @@
 //! The hosts that have the seats of a simulated store.
 
-use ostrakon_core::SuperBlock;
-use ostrakon_core::format::ids::HostId;
 use ostrakon_core::store::rules::{Marker, SEAT_TURNS, TURNS};
 use ostrakon_core::store::tools::Codec;
 use ostrakon_core::store::{SeatHolder, SeatNumber};
+use ostrakon_core::{HostId, SuperBlock};
 
 use crate::device::Device;
 

@@ -4,13 +4,12 @@ use std::collections::{BTreeSet, VecDeque};
 
 use fastrand::Rng;
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::Term;
 use ostrakon_core::format::wire::BODY_BYTES_MAX;
 use ostrakon_core::server::stream::{Action, Backend, Caller, Phase, Seat, Site};
 use ostrakon_core::store::rules::Rules;
 use ostrakon_core::store::*;
 use ostrakon_core::{
-    BlockNo, DiskError, DiskOutcome, Duration, Geometry, Instant, Rid, SuperBlock, VolumeId, VolumeKey,
+    BlockNo, DiskError, DiskOutcome, Duration, Geometry, Instant, Rid, SuperBlock, Term, VolumeId, VolumeKey,
 };
 
 use crate::device::{Device, PendingIo};

@@ -9,10 +9,10 @@ mod response;
 use core::ffi::c_void;
 use core::mem::offset_of;
 
-use ostrakon_core::server::service::{Reply, Request, Service};
 use ostrakon_core::server::stream::Caller;
+use ostrakon_core::server::{Reply, Request};
 use ostrakon_core::store::{Application, Client, Failure, Lane, LeaseId, Piece};
-use ostrakon_core::{Ballot, Rid};
+use ostrakon_core::{Ballot, Rid, Service};
 
 use crate::convert::{Outcome, bytes, read_callbacks, write_out};
 use crate::memory::enter;

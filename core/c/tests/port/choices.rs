@@ -111,7 +111,7 @@ fn unreachable_leader_hands_over_to_waiting_voter() {
 
 #[test]
 fn health_events_map_to_c_codes() {
-    use ostrakon_core::platform::event::{DiskTrouble, Event, Fault, Spares};
+    use ostrakon_core::{DiskTrouble, Event, Fault, Spares};
     let mut enough = Spares::default();
     (enough.ready, enough.needed) = (2, 1);
     let trouble = |trouble| Event::Fault(Fault::DiskTrouble(trouble));

@@ -6,9 +6,8 @@
 
 use heapless::Vec;
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
-use ostrakon_core::platform::net::NetSink;
-use ostrakon_core::platform::time::earliest;
-use ostrakon_core::{Closed, ConnId, Duration, Instant};
+use ostrakon_core::platform::earliest;
+use ostrakon_core::{Closed, ConnId, Duration, Instant, NetSink};
 
 use super::frame::{EncodedFrame, Frame, FrameKind, PAYLOAD_BYTES_MAX, Role};
 

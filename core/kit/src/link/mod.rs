@@ -15,9 +15,8 @@ mod monitor;
 pub use embedded_io;
 use embedded_io::{Read, ReadReady, Write, WriteReady};
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
-use ostrakon_core::platform::net::NetSink;
-use ostrakon_core::platform::time::earliest;
-use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest};
+use ostrakon_core::platform::earliest;
+use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest, NetSink};
 
 use crate::{Error, LinkState, Network};
 pub use blocking_write::BlockingWrite;

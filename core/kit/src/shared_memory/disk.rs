@@ -3,9 +3,8 @@
 use core::pin::pin;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::platform::event::Fault;
 use ostrakon_core::{
-    Config, DiskError, DiskOutcome, DiskRequest, Duration, Elector, Instant, IoId, VoterConfig,
+    Config, DiskError, DiskOutcome, DiskRequest, Duration, Elector, Fault, Instant, IoId, VoterConfig,
 };
 
 use super::blocks::BlockRequest;

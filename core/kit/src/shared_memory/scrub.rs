@@ -3,8 +3,7 @@
 //! A flipped address bit sends a write to the wrong place, and its retry hides that. So the leader keeps
 //! making *passes* over the area, in short steps between the elector's requests.
 
-use ostrakon_core::platform::event::{ChipPart, Fault};
-use ostrakon_core::{DiskError, Duration, Elector, Instant, Leadership};
+use ostrakon_core::{ChipPart, DiskError, Duration, Elector, Fault, Instant, Leadership};
 
 use super::MemoryDisk;
 use super::blocks::BlockKind;

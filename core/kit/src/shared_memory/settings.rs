@@ -13,8 +13,7 @@
 use core::ops::ControlFlow;
 use core::pin::pin;
 
-use ostrakon_core::platform::event::{ChipPart, Fault};
-use ostrakon_core::{Ballot, DiskError, Elector, Leadership};
+use ostrakon_core::{Ballot, ChipPart, DiskError, Elector, Fault, Leadership};
 
 use super::bus::{Bus, run_blocking};
 use super::hash::{FNV_BASIS, extend_hash};

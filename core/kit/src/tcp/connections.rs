@@ -9,8 +9,7 @@ use core::net::{IpAddr, SocketAddr};
 
 use log::{trace, warn};
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
-use ostrakon_core::platform::net::{Closed, ConnId, NetRequest, NetSink};
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest, NetSink};
 use smoltcp::iface::{Interface, SocketHandle, SocketSet, SocketStorage};
 use smoltcp::socket::tcp::{Socket, SocketBuffer, State};
 use smoltcp::wire::{IpAddress, IpEndpoint, IpListenEndpoint};

@@ -6,8 +6,8 @@ mod interface;
 mod shared;
 
 use log::{info, warn};
-use ostrakon_core::platform::net::{Closed, ConnId, NetRequest, NetSink};
-use ostrakon_core::platform::time::{Duration, Instant, earliest};
+use ostrakon_core::platform::earliest;
+use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest, NetSink};
 /// The version of smoltcp whose `Device` a NIC driver must implement.
 pub use smoltcp;
 use smoltcp::iface::{Interface, PollIngressSingleResult, PollResult, SocketSet, SocketStorage};

@@ -3,8 +3,8 @@
 
 use core::cell::RefCell;
 
-use ostrakon_core::platform::net::{Closed, ConnId, NetRequest, NetSink};
-use ostrakon_core::platform::time::{Duration, Instant, earliest};
+use ostrakon_core::platform::earliest;
+use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest, NetSink};
 use smoltcp::iface::{Interface, SocketSet};
 
 use super::connections::{SocketSnapshot, SocketTable};

@@ -2,9 +2,9 @@
 
 use std::cell::Cell;
 
-use ostrakon_core::format::ids::{BootId, HostId, Term};
 use ostrakon_core::volume::Slot;
 use ostrakon_core::*;
+use ostrakon_core::{BootId, HostId, Term};
 use ostrakon_kit::Board;
 use ostrakon_kit::pins::{PinBoard, ResetLine, ResetPeer, fence_param};
 

@@ -3,8 +3,7 @@
 use std::mem::MaybeUninit;
 
 use embassy_futures::block_on;
-use ostrakon_core::DiskError;
-use ostrakon_core::platform::event::{Event, Fault};
+use ostrakon_core::{DiskError, Event, Fault};
 use ostrakon_fakes::spi_chip::Chip;
 use ostrakon_fakes::{MockBoard, VirtualClock};
 use ostrakon_kit::Kit;

@@ -5,9 +5,10 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use ostrakon_core::durable::{Application, Buffer, Client, Error, Request, Server, Spec};
-use ostrakon_core::format::ids::{BootId, HostId};
 use ostrakon_core::server::stream::{Backend, WithStreams};
-use ostrakon_core::{Config, Duration, FenceOutcome, FixedMemory, Instant, Mount, NoService, Rid, platform};
+use ostrakon_core::{
+    BootId, Config, Duration, FenceOutcome, FixedMemory, HostId, Instant, Mount, NoService, Rid, platform,
+};
 use ostrakon_fakes::{AsyncRamDisk, MockBoard, RamDisk, VirtualClock, WakeFlag, until};
 use ostrakon_kit::asynch::AsyncDisk;
 use ostrakon_kit::link::{Link, LinkMemory};

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
-use ostrakon_core::platform::net::NetSink;
-use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest};
+use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest, NetSink};
 use ostrakon_fakes::VirtualClock;
 use ostrakon_kit::link::{Link, LinkMemory};
 use ostrakon_kit::{Clock, Error, LinkState, Network};

@@ -4,8 +4,9 @@ use std::mem::MaybeUninit;
 use std::ops::Range;
 
 use ostrakon_core::platform::checksum;
-use ostrakon_core::platform::event::{Event, Fault};
-use ostrakon_core::{BlockNo, Config, DiskError, DiskOutcome, DiskRequest, Duration, Instant, IoId};
+use ostrakon_core::{
+    BlockNo, Config, DiskError, DiskOutcome, DiskRequest, Duration, Event, Fault, Instant, IoId,
+};
 use ostrakon_fakes::{MockBoard, VirtualClock, fence_param};
 use ostrakon_kit::shared_memory::{AREA_BYTES_MIN, Area, Error};
 use ostrakon_kit::{Disk, Kit};

@@ -4,8 +4,7 @@ use std::cell::Cell;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
-use ostrakon_core::platform::event::{Event, Fault};
-use ostrakon_core::{DiskError, Duration};
+use ostrakon_core::{DiskError, Duration, Event, Fault};
 use ostrakon_kit::Clock;
 use ostrakon_kit::shared_memory::Error;
 

@@ -5,8 +5,7 @@ use std::ops::{ControlFlow, Range};
 use std::rc::Rc;
 
 use embassy_futures::block_on;
-use ostrakon_core::Duration;
-use ostrakon_core::platform::event::{ChipPart, Event, Fault};
+use ostrakon_core::{ChipPart, Duration, Event, Fault};
 use ostrakon_kit::shared_memory::{
     Area, Borrowed, Error, SharedMemory, TRANSFER_BYTES_MAX, erase_area, erase_area_async,
 };

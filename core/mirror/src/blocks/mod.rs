@@ -16,10 +16,9 @@ use core::ops::Range;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, DEVICE_BLOCKS_LIMIT};
 use ostrakon_core::format::SUPER_COPIES;
-use ostrakon_core::format::ids::HostId;
 use ostrakon_core::platform::checksum::Checksum;
 use ostrakon_core::store::{Block, SeatHolder, SeatNumber};
-use ostrakon_core::{BlockNo, Geometry, VolumeId};
+use ostrakon_core::{BlockNo, Geometry, HostId, VolumeId};
 
 pub use self::bitmap::BITMAP;
 pub(crate) use self::bitmap::Bitmap;

@@ -7,8 +7,8 @@
 
 mod header;
 
+use ostrakon_core::Term;
 use ostrakon_core::bounds::TERM_MAX;
-use ostrakon_core::format::ids::Term;
 
 pub(crate) use self::header::checked_counter;
 pub use self::header::{Head, Invitation, PairId, Rank, Standing, SyncPointId, WitnessId};

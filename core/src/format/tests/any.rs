@@ -12,14 +12,12 @@ use arbitrary::{Arbitrary, Result, Unstructured};
 
 use crate::bounds::{CLIENTS_LIMIT, COUNTER_MAX, LOG_ENTRIES_MAX, QUIET_MS_MAX, TERM_MAX};
 use crate::format::hello::Offer;
-use crate::format::ids::{
-    Ballot, BootId, Fingerprint, HostId, Mark, Rid, Term, VolumeId, VolumeKey, WriteNr,
-};
 use crate::format::wire::{Greeting, Welcome};
-use crate::format::{
-    Answer, ClientRecord, Doorbell, FenceParam, Geometry, LogEntry, QuorumHead, SuperBlock, VoteKind,
+use crate::format::{Answer, ClientRecord, Doorbell, Fingerprint, Mark, QuorumHead, VoteKind, WriteNr};
+use crate::{
+    Ballot, BootId, Duration, FenceParam, Geometry, HostId, LogEntry, Rid, SuperBlock, Term, VolumeId,
+    VolumeKey,
 };
-use crate::platform::time::Duration;
 
 pub(crate) fn any_rid(u: &mut Unstructured<'_>) -> Result<Rid> {
     Ok(Rid::new(u.int_in_range(1..=u64::MAX)?).expect("not 0"))

@@ -3,6 +3,7 @@
 extern crate std;
 
 use super::hostile::{assert_still_serving, frame, greeting, world};
+use crate::FixedMemory;
 use crate::bounds::{BLOCK_BYTES, LOAD_RETRY_WAIT, LOAD_TRIES_MAX, MESSAGE_BYTES_MAX};
 use crate::format::FenceParam;
 use crate::format::ids::{Ballot, Fingerprint, Term};
@@ -13,7 +14,7 @@ use crate::platform::event::{Event, Fault};
 use crate::platform::net::{Closed, ConnId};
 use crate::platform::time::{Duration, Instant};
 use crate::server::service::NoService;
-use crate::server::{FixedMemory, Server, State};
+use crate::server::{Server, State};
 use crate::session::handshake::Entropy;
 use crate::superblock::SuperWriter;
 use crate::testing::sessions::{ADD, CLIENTS, World};

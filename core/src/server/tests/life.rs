@@ -1,5 +1,6 @@
 //! Starting, failing, resigning.
 
+use crate::FixedMemory;
 use crate::bounds::{LISTEN_TRIES_MAX, RESIGNING_TIME};
 use crate::client::{Link, Parting};
 use crate::format::ids::{Ballot, BlockNo, Term};
@@ -8,7 +9,7 @@ use crate::platform::disk::DiskError;
 use crate::platform::event::{Event, Fault};
 use crate::platform::net::{ConnId, NetRequest};
 use crate::platform::time::Duration;
-use crate::server::{FixedMemory, Server, State};
+use crate::server::{Server, State};
 use crate::testing::sessions::{ADD, CLIENTS, World};
 use crate::testing::{Trouble, addr, rid};
 

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::io;
 
-use ostrakon_core::platform::disk::DiskError;
+use ostrakon_core::DiskError;
 use rustix::io::Errno;
 
 /// Why an operation on the device failed.

@@ -11,8 +11,7 @@ use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::{BlockNo, VolumeId};
-use ostrakon_core::platform::time::Instant as Deadline;
+use ostrakon_core::{BlockNo, Instant as Deadline, VolumeId};
 use rustix::fs::{Advice, AtFlags, FileType, FlockOperation, Mode, OFlags, SeekFrom, StatxFlags};
 use rustix::io::{Errno, ReadWriteFlags};
 

@@ -8,9 +8,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::platform::disk::DiskRequest;
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{BlockNo, DiskRequest, Duration, Instant};
 
 use super::worker::Finished;
 

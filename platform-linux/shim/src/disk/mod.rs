@@ -37,6 +37,7 @@ pub use error::IoError;
 #[doc(hidden)]
 pub use error::remedy;
 pub use file::{Access, Caching, DeviceFile, DeviceKind, Hold, OpenError, is_block_device};
+use ostrakon_core::{BlockNo, Instant};
 pub use pool::{Completed, Outcome, Pool};
 #[doc(hidden)]
 pub use queued_writes::await_queued_writes;
@@ -45,9 +46,6 @@ pub use stack::{Disk, Stack};
 pub use undo::{SavedBlocks, UndoFile};
 
 use std::os::fd::BorrowedFd;
-
-use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::platform::time::Instant;
 
 /// Blocking block I/O, as called by the threads of a [`Pool`]. Any call may hang.
 pub trait BlockIo: Send + Sync {

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use mio::{Registry, Token};
-use ostrakon_core::platform::time::Instant;
+use ostrakon_core::Instant;
 
 use super::BlockIo;
 use super::worker::{Finished, Job};

@@ -9,8 +9,7 @@ use std::sync::{Arc, mpsc};
 
 use mio::{Registry, Token};
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{DiskError, DiskOutcome, DiskRequest, Duration, Instant, IoId};
 
 use super::hung::{HungReads, HungWrites};
 use super::ring::Ring;

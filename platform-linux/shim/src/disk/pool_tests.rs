@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex};
 
-use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::BlockNo;
 use rustix::io::Errno;
 
 use super::*;

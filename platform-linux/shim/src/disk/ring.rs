@@ -20,8 +20,7 @@ use io_uring::{IoUring, opcode, squeue, types};
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::platform::disk::DiskRequest;
-use ostrakon_core::platform::time::Instant;
+use ostrakon_core::{DiskRequest, Instant};
 use rustix::event::{PollFd, PollFlags};
 use rustix::io::{Errno, ReadWriteFlags};
 

@@ -4,9 +4,7 @@ use std::fs::File;
 use std::os::fd::AsFd;
 
 use mio::Poll;
-use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::platform::disk::IoId;
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{BlockNo, Duration, Instant, IoId};
 use ostrakon_harness::skipped;
 use tempfile::NamedTempFile;
 

@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::Duration;
 
 use super::driver::Driver;
 use crate::sys::block_device::{BlockDevice, Sysfs};

@@ -11,9 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{PoisonError, RwLock};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::platform::time::Instant;
 use ostrakon_core::store::{Block, SeatNumber};
+use ostrakon_core::{BlockNo, Instant};
 use ostrakon_mirror::blocks::{Codec, UNDO_HEADER, UndoHeader, UndoId};
 use rustix::fs::{OFlags, StatVfs};
 use rustix::io::Errno;

@@ -5,8 +5,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, mpsc};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::platform::disk::DiskRequest;
-use ostrakon_core::platform::time::Instant;
+use ostrakon_core::{DiskRequest, Instant};
 
 use super::{AlignedBuffer, BlockIo, IoError, Writing};
 use crate::clock;

@@ -9,7 +9,7 @@ use std::net::Shutdown;
 
 use mio::net::TcpStream;
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
-use ostrakon_core::platform::net::{Closed, ConnId};
+use ostrakon_core::{Closed, ConnId};
 
 use super::local;
 use crate::sys::kernel;

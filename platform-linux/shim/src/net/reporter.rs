@@ -15,9 +15,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use ostrakon_core::ProofOfDeath;
 use ostrakon_core::bounds::PLACES_MAX;
 use ostrakon_core::format::wire::FRAME_BYTES;
-use ostrakon_core::platform::net::ProofOfDeath;
 use rustix::fd::{AsFd, BorrowedFd, OwnedFd};
 use rustix::io::Errno;
 use rustix::net::{

@@ -11,8 +11,7 @@ use std::os::fd::{AsFd, AsRawFd};
 use mio::event::Event;
 use mio::net::{TcpListener, TcpStream, UnixListener};
 use mio::{Interest, Registry, Token};
-use ostrakon_core::platform::net::{Closed, ConnId, NetRequest, NetSink, ProofOfDeath};
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest, NetSink, ProofOfDeath};
 
 use super::accept_queue::{self, AcceptQueue};
 use super::conn::{Conn, InputState, STREAM_INPUT_BYTES_MAX};

@@ -5,9 +5,9 @@ use std::os::unix::fs::FileExt;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::durable::{Spec, Stored};
-use ostrakon_core::format::ids::{Ballot, BlockNo, Rid, Term};
-use ostrakon_core::format::{FenceParam, LogEntry, encode_quorum};
+use ostrakon_core::format::encode_quorum;
 use ostrakon_core::store::Block;
+use ostrakon_core::{Ballot, BlockNo, FenceParam, LogEntry, Rid, Term};
 use ostrakon_harness::released;
 use ostrakon_mirror::blocks::{CopyLabel, LABELS, Label, UNDO_HEADER, UndoHeader, UndoId};
 use ostrakon_mirror::rules::Standing;

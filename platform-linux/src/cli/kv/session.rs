@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
 
-use ostrakon_core::format::SuperBlock;
+use ostrakon_core::SuperBlock;
 use ostrakon_core::store::{LARGE_REQUEST_BYTES_LIMIT, Layout};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::iterator::Signals;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use clap::builder::{PossibleValue, TypedValueParser};
-use ostrakon_core::platform::time;
 
 use super::file::ServiceFile;
 use crate::cli::help;
@@ -294,7 +293,7 @@ impl Args {
             node: self.node.clone().unwrap_or_else(machine::name),
             preferred: self.preferred_nodes.clone(),
             failure_limit: Some(self.failure_limit).filter(|&limit| limit > 0),
-            failure_time: time::Duration::from_millis(self.failure_timeout_ms),
+            failure_time: ostrakon_core::Duration::from_millis(self.failure_timeout_ms),
         }
     }
 }

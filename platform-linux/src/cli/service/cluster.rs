@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::Duration;
 
 use super::file::ServiceFile;
 use super::health::Health;

@@ -6,7 +6,7 @@
 
 use std::path::PathBuf;
 
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::Duration;
 
 use super::args::parse_node;
 use super::cluster::Cluster;

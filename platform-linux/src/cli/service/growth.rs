@@ -14,8 +14,8 @@
 
 use std::path::Path;
 
+use ostrakon_core::Duration;
 use ostrakon_core::format::ClientRecord;
-use ostrakon_core::platform::time::Duration;
 
 use super::cluster::Cluster;
 use super::replicas;

@@ -1,7 +1,7 @@
 //! Waits for both replicas to be in sync, around a switchover or before an online growth.
 //! Their state comes from the *roster*, the leader's list of voters and their health.
 
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::Duration;
 
 use crate::cli::service::cluster::Cluster;
 use crate::host::{Copies, Part};

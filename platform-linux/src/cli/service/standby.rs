@@ -2,7 +2,7 @@
 //! For this host, the command writes the file itself. For another one, it sends the setting through the
 //! leader, and waits for the confirmation in the service status (the *bulletin*).
 
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::Duration;
 
 use super::cluster::Cluster;
 use super::commands::find_host;

@@ -4,7 +4,6 @@
 use std::path::Path;
 use std::time::Duration;
 
-use ostrakon_core::platform::time;
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
@@ -16,7 +15,7 @@ use crate::placement::ClusterView;
 use crate::untrusted::{printable, printable_json};
 
 /// How long `--require-successor` waits for hosts to finish their self-checks.
-const SELF_CHECK_TIME: time::Duration = time::Duration::from_secs(10);
+const SELF_CHECK_TIME: ostrakon_core::Duration = ostrakon_core::Duration::from_secs(10);
 
 const UNKNOWN: &str = "unknown: see the error message";
 

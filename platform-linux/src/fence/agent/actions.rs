@@ -5,8 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
-use ostrakon_core::format::LogEntry;
-use ostrakon_core::format::ids::VolumeId;
+use ostrakon_core::{LogEntry, VolumeId};
 
 use super::kind::AgentKind;
 use super::parameters::delay_of;

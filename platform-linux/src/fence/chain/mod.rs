@@ -9,8 +9,7 @@ mod validate;
 
 use std::time::Duration;
 
-use ostrakon_core::format::LogEntry;
-use ostrakon_core::format::ids::VolumeId;
+use ostrakon_core::{LogEntry, VolumeId};
 
 use super::agent::AgentCall;
 use super::attempt::Attempt;

@@ -9,8 +9,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use ostrakon_core::format::ids::{Ballot, BootId, HostId, Rid, Term, VolumeId};
-use ostrakon_core::format::{FenceParam, LogEntry};
+use ostrakon_core::{Ballot, BootId, FenceParam, HostId, LogEntry, Rid, Term, VolumeId};
 
 use super::Chain;
 use crate::fence::agent::AgentCall;

@@ -6,7 +6,7 @@ use std::fs;
 use std::process::Command;
 use std::sync::{Arc, mpsc};
 
-use ostrakon_core::platform::fence::FenceRequest;
+use ostrakon_core::FenceRequest;
 
 use super::*;
 use crate::fence::fixtures::{config, victim};

@@ -10,10 +10,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use ostrakon_core::format::LogEntry;
-use ostrakon_core::format::ids::{Ballot, VolumeId};
-use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest, FenceStatus};
-use ostrakon_core::platform::time;
+use ostrakon_core::{Ballot, FenceOutcome, FenceRequest, FenceStatus, LogEntry, VolumeId};
 use rustix::io::Errno;
 
 use super::FenceAgent;
@@ -264,7 +261,7 @@ impl Fencer {
     }
 
     /// Starts, skips or cancels the agents of each pending request, as `Mount::fence_status` says.
-    pub(crate) fn supervise(&self, status: impl Fn(Ballot, time::Instant) -> FenceStatus) {
+    pub(crate) fn supervise(&self, status: impl Fn(Ballot, ostrakon_core::Instant) -> FenceStatus) {
         if self.has_power_fence() {
             for (&victim, pending) in &self.running {
                 pending.attempt.update(|ready_at| status(victim, ready_at));

@@ -1,4 +1,4 @@
-use ostrakon_core::format::ids::{BootId, Rid};
+use ostrakon_core::{BootId, Rid};
 
 use super::super::fixtures::{config, victim};
 use super::super::reservation::fake;

@@ -31,7 +31,7 @@ use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use ostrakon_core::format::LogEntry;
+use ostrakon_core::LogEntry;
 
 use super::FenceAgent;
 use super::keys::{self, Target};

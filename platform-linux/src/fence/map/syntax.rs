@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use ostrakon_core::format::LogEntry;
-use ostrakon_core::format::ids::Rid;
+use ostrakon_core::{LogEntry, Rid};
 
 use crate::fence::keys;
 use crate::fence::params::{Pairs, PublishedPlug, pair, pair_for_all, published};

@@ -10,7 +10,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ostrakon_core::format::ids::VolumeId;
+use ostrakon_core::VolumeId;
 
 use super::key;
 use super::layout::{self, Layout};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use ostrakon_core::format::LogEntry;
+use ostrakon_core::LogEntry;
 
 use super::command::{Capabilities, Held, ReserveOut, WRITE_EXCLUSIVE_REGISTRANTS_ONLY};
 use super::key::Key;

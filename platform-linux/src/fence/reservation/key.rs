@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use ostrakon_core::format::{FenceParam, LogEntry};
+use ostrakon_core::{FenceParam, LogEntry};
 
 /// A reservation key. The upper half identifies the host. The lower half comes from the rid, the random
 /// id of this run of the node.

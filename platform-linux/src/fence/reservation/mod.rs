@@ -48,8 +48,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use ostrakon_core::format::ids::HostId;
-use ostrakon_core::format::{FenceParam, LogEntry};
+use ostrakon_core::{FenceParam, HostId, LogEntry};
 
 pub(crate) use covered::Covered;
 use key::Key;

@@ -2,7 +2,7 @@ use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 
-use ostrakon_core::format::ids::VolumeId;
+use ostrakon_core::VolumeId;
 use ostrakon_harness::loop_device::LoopDevice;
 use ostrakon_harness::processes::run;
 use ostrakon_harness::skipped;

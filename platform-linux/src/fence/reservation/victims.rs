@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use ostrakon_core::format::LogEntry;
+use ostrakon_core::LogEntry;
 
 use super::key::Key;
 use super::unit::Unit;

@@ -13,9 +13,7 @@ use std::time::Duration;
 
 use mio::{Registry, Token};
 use ostrakon_core::bounds::TRANSFER_BLOCKS_MAX;
-use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
-use ostrakon_core::platform::time::Instant;
+use ostrakon_core::{BlockNo, DiskError, DiskOutcome, DiskRequest, Instant, IoId};
 use ostrakon_mirror::{Device, Mirror};
 use rustix::io::Errno;
 

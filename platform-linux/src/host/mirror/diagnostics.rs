@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use ostrakon_core::format::hello::Offer;
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 use ostrakon_mirror::rules::Standing;
 use ostrakon_mirror::{
     Degraded, Fallback, Obstacle, Redundancy, Refusal, ReplicaTrouble, Report, Stall, WitnessTrouble,

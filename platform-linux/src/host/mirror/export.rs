@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
-use ostrakon_core::platform::time::Instant;
+use ostrakon_core::Instant;
 use ostrakon_mirror::{ExportName, Mirror, Verification};
 
 use super::Wake;

@@ -10,9 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ostrakon_core::format::ids::{Ballot, BlockNo, Mark, VolumeId};
-use ostrakon_core::format::{SUPER_COPIES, SuperBlock};
-use ostrakon_core::platform::time::Instant;
+use ostrakon_core::format::{Mark, SUPER_COPIES};
+use ostrakon_core::{Ballot, BlockNo, Instant, SuperBlock, VolumeId};
 use ostrakon_mirror::blocks::place;
 use rustix::io::Errno;
 

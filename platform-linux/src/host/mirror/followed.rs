@@ -7,8 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use ostrakon_core::format::ids::{Ballot, VolumeId};
-use ostrakon_core::platform::time::Instant;
+use ostrakon_core::{Ballot, Instant, VolumeId};
 use ostrakon_mirror::history::BRANCH_LEASE;
 
 use crate::offline::mirror::Rivalry;
@@ -75,8 +74,7 @@ impl Followed {
 
 #[cfg(test)]
 mod tests {
-    use ostrakon_core::format::ids::Term;
-    use ostrakon_core::{Duration, Rid};
+    use ostrakon_core::{Duration, Rid, Term};
 
     use super::*;
 

@@ -9,10 +9,8 @@ use std::net::SocketAddr;
 
 use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Registry, Token};
-use ostrakon_core::VolumeKey;
-use ostrakon_core::platform::net::Closed;
-use ostrakon_core::platform::time::Instant;
 use ostrakon_core::store::SeatNumber;
+use ostrakon_core::{Closed, Instant, VolumeKey};
 use ostrakon_mirror::{Message, Mirror, Settings, Tunnel};
 
 use crate::entropy;

@@ -25,12 +25,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use mio::{Registry, Token};
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::mount::Mount;
-use ostrakon_core::platform::disk::{DiskOutcome, DiskRequest};
-use ostrakon_core::platform::time::Instant;
-use ostrakon_core::server::Memory;
-use ostrakon_core::server::service::Service;
-use ostrakon_core::store;
+use ostrakon_core::{DiskOutcome, DiskRequest, Instant, Memory, Mount, Service, store};
 use ostrakon_mirror::{Device, Mirror, Output, Settings};
 
 pub(super) use finder::SuperblockFinder;

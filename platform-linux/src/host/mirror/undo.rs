@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use mio::{Registry, Token};
 use ostrakon_core::bounds::TRANSFER_BLOCKS_MAX;
-use ostrakon_core::platform::disk::DiskRequest;
-use ostrakon_core::platform::time::Instant;
+use ostrakon_core::{DiskRequest, Instant};
 use ostrakon_mirror::{Device, Mirror};
 
 use super::Wake;

@@ -4,7 +4,7 @@
 
 use std::net::{SocketAddr, SocketAddrV6};
 
-use ostrakon_core::format::ids::{Ballot, BlockNo, Rid, Term, VolumeId};
+use ostrakon_core::{Ballot, BlockNo, Rid, Term, VolumeId};
 use serde::Serialize;
 
 use super::is_intact;

@@ -10,9 +10,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
+use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::SUPER_COPIES;
-use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::store::Block;
 
 use crate::disk::IoError;

@@ -12,9 +12,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::{BlockNo, VolumeId};
-use ostrakon_core::format::{SUPER_COPIES, SuperBlock, is_whole};
+use ostrakon_core::format::{SUPER_COPIES, is_whole};
 use ostrakon_core::store::SeatNumber;
+use ostrakon_core::{BlockNo, SuperBlock, VolumeId};
 use ostrakon_mirror::blocks::{CopyLabel, Identity, LABELS, Label, place};
 use ostrakon_mirror::rules::WitnessId;
 

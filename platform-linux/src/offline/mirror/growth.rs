@@ -5,9 +5,9 @@
 
 use std::path::Path;
 
-use ostrakon_core::format::ids::{BlockNo, VolumeId};
 use ostrakon_core::store::Layout;
 use ostrakon_core::store::tools::Codec;
+use ostrakon_core::{BlockNo, VolumeId};
 
 use super::content::preallocate;
 use super::{Result, flush, read, write};

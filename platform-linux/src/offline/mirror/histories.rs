@@ -11,8 +11,8 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::{BlockNo, Term};
 use ostrakon_core::store::SeatNumber;
+use ostrakon_core::{BlockNo, Term};
 use ostrakon_mirror::blocks::{
     LABELS, Label, ReplicaHistories, WitnessView, history_blocks, identify, seat_history_block,
     status_record_block,

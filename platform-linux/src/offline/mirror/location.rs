@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use ostrakon_core::format::ids::VolumeId;
+use ostrakon_core::VolumeId;
 use serde::{Deserialize, Serialize};
 
 use super::{MirrorError, Result};

@@ -8,10 +8,10 @@ use std::ops::Range;
 use std::path::Path;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, CLIENTS_DEFAULT};
-use ostrakon_core::format::ids::{BlockNo, Mark, VolumeId};
-use ostrakon_core::format::{Geometry, NewVolume, SUPER_COPIES, SuperBlock};
+use ostrakon_core::format::{Mark, SUPER_COPIES};
 use ostrakon_core::store::Layout;
 use ostrakon_core::store::tools::Codec;
+use ostrakon_core::{BlockNo, Geometry, NewVolume, SuperBlock, VolumeId};
 use ostrakon_mirror::blocks::{self, CLIENTS_MAX, CopyLabel, Identity, Label, place, witness_blocks};
 use ostrakon_mirror::rules::WitnessId;
 

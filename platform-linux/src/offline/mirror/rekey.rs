@@ -5,8 +5,8 @@
 
 use std::path::Path;
 
-use ostrakon_core::format::SuperBlock;
-use ostrakon_core::format::ids::Mark;
+use ostrakon_core::SuperBlock;
+use ostrakon_core::format::Mark;
 
 use super::Result;
 use super::content::open_exclusive;

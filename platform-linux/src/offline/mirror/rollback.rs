@@ -5,8 +5,8 @@
 
 use std::io;
 
+use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::BlockNo;
 use ostrakon_mirror::blocks::{CopyLabel, Identity, store};
 
 use super::make::chunks;

@@ -5,9 +5,8 @@
 
 use std::path::{Path, PathBuf};
 
-use ostrakon_core::format::ids::{BlockNo, VolumeId};
 use ostrakon_core::store::SeatNumber;
-use ostrakon_core::superblock::Copies;
+use ostrakon_core::{BlockNo, Copies, VolumeId};
 use ostrakon_mirror::blocks::{self, Identity};
 
 use super::content::{open_locked, preallocate};

@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::platform::time::Instant;
 use ostrakon_core::store::SeatNumber;
+use ostrakon_core::{BlockNo, Instant};
 use ostrakon_mirror::blocks::{Identity, UNDO_HEADER};
 use rustix::io::Errno;
 

@@ -12,10 +12,10 @@ mod tests;
 
 use std::fmt;
 
-use ostrakon_core::format::ids::{BlockNo, HostId};
 use ostrakon_core::store::rules::{Marker, MarkerCopies, MarkerWrites, Markers, Rules, SEAT_TURNS, TURNS};
 use ostrakon_core::store::tools::{Codec, Placed};
 use ostrakon_core::store::{SeatHolder, SeatNumber};
+use ostrakon_core::{BlockNo, HostId};
 
 use super::Volume;
 use super::exclusive::{Write, write_all};

@@ -1,5 +1,5 @@
+use ostrakon_core::HostId;
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::HostId;
 use ostrakon_harness::released;
 use tempfile::NamedTempFile;
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::durable::{FIRST_WRITE, FenceStage, FencedClient, Problem, Stored};
-use ostrakon_core::format::ids::{BlockNo, Term};
 use ostrakon_core::server::stream::Site;
+use ostrakon_core::{BlockNo, Term};
 
 use super::change::{self, ChangeError};
 use super::exclusive::{Write, check_idle, write_all};

@@ -6,10 +6,8 @@
 //! written between the two copies of a superblock update, and differing copies are the proof.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::SuperBlock;
-use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::store::NewStore;
-use ostrakon_core::superblock::Copies;
+use ostrakon_core::{BlockNo, Copies, SuperBlock};
 
 use super::label::STORE_BLOCKS_MAX;
 use super::{Result, StoreError};

@@ -3,8 +3,8 @@
 //! The volume does not record that declaration, but its layout shows enough of it. The firmware's memory is
 //! fixed when it is built, so such a volume must keep its sizes. A test compares these rules with the kit's.
 
+use ostrakon_core::Geometry;
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::Geometry;
 use ostrakon_core::store::Layout;
 use ostrakon_core::volume::VolumePlan;
 

@@ -7,9 +7,9 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::SUPER_COPIES;
-use ostrakon_core::format::ids::BlockNo;
 
 use super::Result;
 use crate::disk::{AlignedBuffer, IoError};

@@ -7,7 +7,7 @@
 
 use std::fmt;
 
-use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::BlockNo;
 use ostrakon_core::store::tools::keys_between;
 
 use crate::untrusted::printable;

@@ -7,8 +7,8 @@
 
 use std::path::Path;
 
+use ostrakon_core::Geometry;
 use ostrakon_core::bounds::{BLOCK_BYTES, DEVICE_BLOCKS_LIMIT};
-use ostrakon_core::format::Geometry;
 use ostrakon_core::store::{Dimensions, Layout, ONLINE_GROWTHS_MAX, REQUEST_BYTES_LIMIT};
 
 use super::StoreError;

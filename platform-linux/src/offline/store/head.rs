@@ -4,10 +4,10 @@
 
 use std::cell::RefCell;
 
-use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::format::{BlockError, SuperBlock};
+use ostrakon_core::format::BlockError;
 use ostrakon_core::store::tools::Codec;
 use ostrakon_core::store::{HeadBlock, Layout, RootSummary};
+use ostrakon_core::{BlockNo, SuperBlock};
 
 use crate::offline::{Damage, Volume, checksum, mirror};
 

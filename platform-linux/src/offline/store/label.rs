@@ -4,10 +4,9 @@
 //! `format` and one `grow` could have produced is tested against the allocation maps and pages.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::SuperBlock;
-use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::store::tools::Codec;
 use ostrakon_core::store::{HeadBlock, Layout, REQUEST_BYTES_LIMIT};
+use ostrakon_core::{BlockNo, SuperBlock};
 
 use super::device::Device;
 use super::{Result, Source, StoreHead, rescue};

@@ -4,15 +4,13 @@
 use std::ops::Range;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
-use ostrakon_core::format::ids::{Rid, Term};
-use ostrakon_core::platform::disk::{DiskError, DiskOutcome};
-use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_core::server::stream::{Action, Backend, Caller, FrameBuffer, Phase, Seat, Site, Transfer};
 use ostrakon_core::store::tools::{Codec, Root};
 use ostrakon_core::store::{
     Areas, CallSlot, Failure, Frame, LANES_MAX, LONG_KEY_CALL_BYTES, Layout, Needs, Notice, Parallel,
     READS_LIMIT, SeatSlot, Store, StoreMemory,
 };
+use ostrakon_core::{DiskError, DiskOutcome, Duration, Instant, Rid, Term};
 
 use super::replay::Target;
 use super::{Result, Source, StoreError};

@@ -7,9 +7,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use ostrakon_core::format::{Geometry, SuperBlock};
 use ostrakon_core::store::tools::{Codec, Placed};
-use ostrakon_core::superblock::Copies;
+use ostrakon_core::{Copies, Geometry, SuperBlock};
 
 use super::disk_replay::{Applied, CorruptionPolicy, apply_log};
 use super::draft::rescan;

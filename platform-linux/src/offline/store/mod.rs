@@ -72,7 +72,7 @@ pub(crate) use flaw::{Flaw, FlawKind};
 pub use head::StoreHead;
 pub(crate) use inspection::Inspection;
 pub(crate) use local_leader::LocalLeader;
-use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::BlockNo;
 pub(crate) use salvage::Salvage;
 pub(crate) use source::Source;
 pub(crate) use survey::{Scope, Survey};

@@ -42,10 +42,10 @@
 use std::path::Path;
 
 use ostrakon_core::bounds::DEVICE_BLOCKS_LIMIT;
-use ostrakon_core::format::{Geometry, SuperBlock};
 use ostrakon_core::store::rules::RootName;
 use ostrakon_core::store::tools::Codec;
 use ostrakon_core::store::{HeadBlock, Layout, NewStore};
+use ostrakon_core::{Geometry, SuperBlock};
 
 use super::creation;
 use super::declaration::Declaration;

@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
-use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::BlockNo;
 use ostrakon_core::store::rules::{RootName, TURNS};
 use ostrakon_core::store::tools::{Codec, Link, Placed, Root, Sheet};
 use ostrakon_core::store::{Block, Layout};

@@ -16,9 +16,8 @@ mod tests;
 use std::path::Path;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::format::{SuperBlock, encode_table_block};
-use ostrakon_core::superblock::Copies;
+use ostrakon_core::format::encode_table_block;
+use ostrakon_core::{BlockNo, Copies, SuperBlock};
 
 use super::change::{self, ChangeError};
 use super::exclusive::{Write, check_idle, superblock_copies, write_all, write_durably};

@@ -16,10 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::{io, thread};
 
 use ostrakon_core::format::wire::{Command, RequestId, Status};
-use ostrakon_core::mount::Mount;
-use ostrakon_core::platform::event::Event;
-use ostrakon_core::platform::time::{Duration, Instant};
-use ostrakon_core::server::service::Service;
+use ostrakon_core::{Duration, Event, Instant, Mount, Service};
 
 use crate::host::{HeapMemory, HostEvent};
 use crate::program::service::Address;

@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 
 use ostrakon_core::durable::{Label, Problem};
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 
 use super::client_fences::ClientFences;
 use super::own_clients::OwnClients;

@@ -6,9 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use ostrakon_core::Rid;
 use ostrakon_core::durable::{FenceStage, FencedClient};
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant, Rid};
 
 /// How much longer than a voter's host a client's may take to boot.
 pub(super) const BOOT_ALLOWANCE: Duration = Duration::from_secs(300);

@@ -8,10 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use ostrakon_core::durable::FencedClient;
-use ostrakon_core::format::LogEntry;
-use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest, FenceStatus};
-use ostrakon_core::platform::time::{Duration, Instant};
-use ostrakon_core::{Rid, VolumeId};
+use ostrakon_core::{Duration, FenceOutcome, FenceRequest, FenceStatus, Instant, LogEntry, Rid, VolumeId};
 
 use super::boot_allowance::{BOOT_ALLOWANCE, BootAllowance};
 use super::fenced_hosts::FencedHosts;

@@ -10,10 +10,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use ostrakon_core::format::ids::VolumeId;
-use ostrakon_core::mount::Eagerness;
-use ostrakon_core::platform::event::{Event, Fault};
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Eagerness, Event, Fault, Instant, VolumeId};
 
 use super::write_proof::{Proof, WriteProof};
 use crate::host::{DeviceHandle, HostEvent, Orders};

@@ -3,7 +3,7 @@
 //! A node that is leaving sends no more requests, so it cannot report its stop. The leader knows who is
 //! stopping from the farewells that it holds, and writes its own entry directly.
 
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 
 use crate::placement::VoterMount;
 use crate::placement::roster::{Departures, Voter};

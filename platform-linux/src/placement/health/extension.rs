@@ -1,6 +1,7 @@
 //! Connects the health monitor and the service's member to the event loop.
 
-use ostrakon_core::platform::time::{Instant, earliest};
+use ostrakon_core::Instant;
+use ostrakon_core::platform::earliest;
 
 use super::HealthMonitor;
 use super::ports::Knocks;

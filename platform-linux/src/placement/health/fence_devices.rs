@@ -8,10 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use ostrakon_core::format::LogEntry;
-use ostrakon_core::format::ids::Rid;
-use ostrakon_core::platform::event::Event;
-use ostrakon_core::platform::time::Instant;
+use ostrakon_core::{Event, Instant, LogEntry, Rid};
 
 use super::HealthMonitor;
 use crate::fence::{Confidence, QuerySchedule, fence_param, host_at};

@@ -5,9 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use ostrakon_core::Rid;
-use ostrakon_core::format::LogEntry;
-use ostrakon_core::platform::event::Event;
+use ostrakon_core::{Event, LogEntry, Rid};
 
 use crate::host::{HostEvent, Notice};
 use crate::placement::VoterMount;

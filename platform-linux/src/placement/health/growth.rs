@@ -5,9 +5,8 @@
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
-use ostrakon_core::format::SuperBlock;
-use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_core::store::{Dimensions, Layout};
+use ostrakon_core::{Duration, Instant, SuperBlock};
 
 use crate::host::{MirrorHealthChannel, Orders};
 use crate::offline::format::describe;

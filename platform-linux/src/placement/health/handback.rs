@@ -3,7 +3,7 @@
 //! The new leader decides this, because the operator's command may not reach it either. It only tells core
 //! that it is unreachable. Core hands over if the disk shows a voter that can lead, and stays otherwise.
 
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 
 use crate::placement::roster::HANDBACK_TIME;
 

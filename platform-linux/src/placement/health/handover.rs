@@ -8,7 +8,7 @@
 //! | has a failed etcd gateway | a healthy standby with a gateway | 15 s |
 //! | cannot read the store's first blocks | a healthy standby | 15 s |
 
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 
 use crate::host::Part;
 use crate::placement::roster::{ARRIVAL_TIME, Roster};

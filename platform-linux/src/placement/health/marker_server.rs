@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 
 use super::ports::Knocks;
 use super::write_proof::Marker;
@@ -141,7 +141,7 @@ fn standbys_before(number: u64, sent: &BTreeMap<MountId, u64>, roster: &Roster) 
 
 #[cfg(test)]
 mod tests {
-    use ostrakon_core::format::ids::{Ballot, Rid, Term};
+    use ostrakon_core::{Ballot, Rid, Term};
 
     use super::*;
     use crate::placement::roster::Voter;

@@ -39,12 +39,9 @@ mod write_proof;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ostrakon_core::DiskTrouble;
-use ostrakon_core::format::ids::VolumeId;
-use ostrakon_core::mount::Eagerness;
-use ostrakon_core::platform::event::{Event, Fault};
-use ostrakon_core::platform::time::{Duration, Instant, earliest};
+use ostrakon_core::platform::earliest;
 use ostrakon_core::server::stream::Backend;
+use ostrakon_core::{DiskTrouble, Duration, Eagerness, Event, Fault, Instant, VolumeId};
 
 pub(crate) use self::extension::VoterExtension;
 pub(crate) use self::gateway::{GatewayFault, GatewayHealth, GatewayReport};

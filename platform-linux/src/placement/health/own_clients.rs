@@ -6,11 +6,8 @@
 
 use std::path::{Path, PathBuf};
 
-use ostrakon_core::VolumeId;
 use ostrakon_core::durable::{FenceStage, FencedClient};
-use ostrakon_core::format::LogEntry;
-use ostrakon_core::platform::event::Event;
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Event, Instant, LogEntry, VolumeId};
 
 use crate::application::report_as_voter;
 use crate::disk::Access;

@@ -7,9 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use ostrakon_core::Rid;
-use ostrakon_core::format::LogEntry;
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant, LogEntry, Rid};
 
 use crate::fence::FenceReport;
 
@@ -80,7 +78,7 @@ impl PoweredOff {
 
 #[cfg(test)]
 mod tests {
-    use ostrakon_core::format::ids::{BootId, HostId};
+    use ostrakon_core::{BootId, HostId};
 
     use super::*;
     use crate::fence::{How, host_at};

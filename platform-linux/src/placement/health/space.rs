@@ -1,7 +1,7 @@
 //! Low-space and store-full warnings for the health monitor, with hysteresis. Also rate-limits the event
 //! for MVCC history that the store drops early for lack of space.
 
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 
 use crate::host::Fill;
 

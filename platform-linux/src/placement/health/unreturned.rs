@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use ostrakon_core::format::ids::Rid;
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant, Rid};
 
 use crate::fence::How;
 use crate::host::{HostEvent, Notice};

@@ -21,11 +21,9 @@
 
 use std::thread;
 
-use ostrakon_core::format::SuperBlock;
-use ostrakon_core::format::ids::{Ballot, BlockNo, Rid, Term};
 use ostrakon_core::format::wire::{Command, RequestId, Status};
-use ostrakon_core::platform::event::Event;
-use ostrakon_core::platform::time::{Duration, Instant, earliest};
+use ostrakon_core::platform::earliest;
+use ostrakon_core::{Ballot, BlockNo, Duration, Event, Instant, Rid, SuperBlock, Term};
 
 use crate::disk::{AlignedBuffer, DeviceFile};
 use crate::host::{DeviceHandle, HostEvent, Orders};

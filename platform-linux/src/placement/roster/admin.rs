@@ -6,11 +6,8 @@
 use std::cell::{Cell, RefCell};
 use std::path::Path;
 
-use ostrakon_core::NoService;
 use ostrakon_core::format::wire::Status;
-use ostrakon_core::mount::Mount;
-use ostrakon_core::platform::event::{Event, Fault};
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Event, Fault, Instant, Mount, NoService};
 
 use super::admin_link::AdminLink;
 use super::{GrowthCommand, Roster};

@@ -4,9 +4,7 @@
 use std::io;
 use std::path::Path;
 
-use ostrakon_core::NoService;
-use ostrakon_core::mount::Mount;
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant, Mount, NoService};
 
 use crate::disk::Access;
 use crate::host::{

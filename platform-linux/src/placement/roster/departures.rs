@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use ostrakon_core::format::ids::Rid;
+use ostrakon_core::Rid;
 
 use super::{Role, Roster, Voter};
 use crate::placement::MountId;

@@ -10,9 +10,9 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
+use ostrakon_core::VolumeId;
+use ostrakon_core::format::Mark;
 use ostrakon_core::format::hello::CHALLENGE_BYTES;
-use ostrakon_core::format::ids::{Mark, VolumeId};
-use ostrakon_core::platform::time;
 
 use super::{AdminClient, NoReplyReason};
 use crate::disk::Access;
@@ -109,7 +109,9 @@ pub(crate) fn search_rival(device: &Path, own: Option<SocketAddr>) -> Option<Opt
 
     if Some(addr) == named {
         let client = AdminClient::of(device);
-        let seen = client.await_roster(time::Duration::ZERO, |_| true).ok()?;
+        let seen = client
+            .await_roster(ostrakon_core::Duration::ZERO, |_| true)
+            .ok()?;
         if seen.is_some() || client.no_reply.get() != NoReplyReason::Unproven {
             return Some(None);
         }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ostrakon_core::format::wire::Command;
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Duration, Instant};
 
 use super::{Departures, Message, Roster, Voter};
 use crate::placement::chunks::{Arrival, Commands, GetRequest, HOSTS_MAX, Inbox, Published};

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Instant;
 
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::Duration;
 
 use super::{ARRIVAL_TIME, AdminClient, NoReplyReason, Port};
 use crate::placement::{Blocker, ClusterView, HostView, LeaderReply, Message, MountId, Progress, Subject};

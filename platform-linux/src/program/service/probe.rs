@@ -4,7 +4,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use ostrakon_core::format::ids::VolumeId;
+use ostrakon_core::VolumeId;
 
 use super::health::run_within;
 use super::launch::Action;

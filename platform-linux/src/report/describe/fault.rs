@@ -1,9 +1,9 @@
 //! The messages for core's faults, which are logged as the `error` event.
 //! Each fault also has a stable kind, used in JSON and as the label of `ostrakon_errors_total`.
 
+use ostrakon_core::Fault;
 use ostrakon_core::format::hello::Offer;
 use ostrakon_core::format::wire::Status;
-use ostrakon_core::platform::event::Fault;
 
 use super::store;
 use crate::host::Part;

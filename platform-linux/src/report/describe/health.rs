@@ -3,8 +3,7 @@
 
 use std::net::IpAddr;
 
-use ostrakon_core::Rid;
-use ostrakon_core::platform::event::Event;
+use ostrakon_core::{Event, Rid};
 use serde_json::json;
 
 use super::{Description, new_description};

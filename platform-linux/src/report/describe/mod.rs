@@ -10,12 +10,11 @@ mod released_events;
 mod store;
 mod waiting;
 
+use ostrakon_core::{Ballot, Event, Fault, GaveUp, Rid, Silenced, Unmounted, VolumeId};
 pub(crate) use waiting::describe_boot_wait;
 
 use std::net::SocketAddr;
 
-use ostrakon_core::format::ids::{Ballot, Rid, VolumeId};
-use ostrakon_core::platform::event::{Event, Fault, GaveUp, Silenced, Unmounted};
 use serde_json::{Map, Value, json};
 
 pub(super) use self::fault::kind_and_message;

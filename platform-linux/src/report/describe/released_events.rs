@@ -5,13 +5,11 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use ostrakon_core::format::hello::Offer;
-use ostrakon_core::format::ids::{Ballot, BlockNo, Rid, Term, VolumeId};
 use ostrakon_core::format::wire::{RequestId, Status};
-use ostrakon_core::platform::disk::{DiskError, DiskRequest, IoId};
-use ostrakon_core::platform::event::{Event, Fault, GaveUp, Silenced, Unmounted};
-use ostrakon_core::platform::time::Duration;
-use ostrakon_core::store;
-use ostrakon_core::superblock::SuperError;
+use ostrakon_core::{
+    Ballot, BlockNo, DiskError, DiskRequest, Duration, Event, Fault, GaveUp, IoId, Rid, Silenced, SuperError,
+    Term, Unmounted, VolumeId, store,
+};
 use ostrakon_harness::promises;
 use serde_json::Value;
 

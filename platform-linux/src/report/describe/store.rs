@@ -1,7 +1,7 @@
 //! Log events for the key-value store on a leader: recovery, corruption, and why it cannot serve.
 //! For the field `generation` of `store_ready`, see [`ostrakon_core::store`].
 
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::Duration;
 use ostrakon_core::store::{Failure, Notice};
 use serde_json::json;
 

@@ -1,11 +1,8 @@
 //! The names of events must not change, because programs read them.
 
 use ostrakon_core::format::hello::Offer;
-use ostrakon_core::format::ids::{BlockNo, Rid, Term};
 use ostrakon_core::format::wire::{RequestId, Status};
-use ostrakon_core::platform::disk::{DiskError, DiskRequest, IoId};
-use ostrakon_core::platform::time::Duration;
-use ostrakon_core::superblock::SuperError;
+use ostrakon_core::{BlockNo, DiskError, DiskRequest, Duration, IoId, Rid, SuperError, Term};
 
 use super::*;
 

@@ -3,8 +3,7 @@
 
 use std::net::SocketAddr;
 
-use ostrakon_core::format::ids::Ballot;
-use ostrakon_core::platform::time::Instant;
+use ostrakon_core::{Ballot, Instant};
 use serde_json::json;
 
 use super::{Description, new_description};
@@ -143,8 +142,7 @@ pub(super) fn for_request(predecessor: Ballot, request: AwaitedRequest, text: &s
 
 #[cfg(test)]
 mod tests {
-    use ostrakon_core::format::ids::{Rid, Term};
-    use ostrakon_core::platform::time::Duration;
+    use ostrakon_core::{Duration, Rid, Term};
 
     use super::*;
     use crate::host::Occasion;

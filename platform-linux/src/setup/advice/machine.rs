@@ -4,7 +4,7 @@
 use std::net::Ipv4Addr;
 use std::path::Path;
 
-use ostrakon_core::format::ids::HostId;
+use ostrakon_core::HostId;
 
 use crate::fence::{Chain, FenceAgent, longest_stall};
 use crate::machine::host_id_from;

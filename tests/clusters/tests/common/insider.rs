@@ -5,11 +5,11 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
+use ostrakon_core::format::VERSION;
 use ostrakon_core::format::hello::{CHALLENGE_BYTES, HELLO_BYTES, Offer, REPLY_BYTES};
-use ostrakon_core::format::ids::{BootId, HostId, Rid};
 use ostrakon_core::format::wire::{Command, Greeting, Message, RequestId, Status, frame_length};
-use ostrakon_core::format::{SuperBlock, VERSION};
 use ostrakon_core::session::handshake::{Entropy, Heard, Initiator, KeyPair, Secret};
+use ostrakon_core::{BootId, HostId, Rid, SuperBlock};
 use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::failure::{Failure, Result, ensure};
 use ostrakon_linux::disk::Access;

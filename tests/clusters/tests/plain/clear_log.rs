@@ -5,9 +5,8 @@ use std::io::{BufRead, BufReader};
 use std::os::unix::fs::FileExt;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, LOG_ENTRIES_MAX};
-use ostrakon_core::format::ids::{BootId, HostId, Term};
-use ostrakon_core::format::{LogEntry, QuorumHead, encode_quorum};
-use ostrakon_core::{Ballot, BlockNo, FenceParam, Rid};
+use ostrakon_core::format::{QuorumHead, encode_quorum};
+use ostrakon_core::{Ballot, BlockNo, BootId, FenceParam, HostId, LogEntry, Rid, Term};
 use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use ostrakon_linux::disk::Access;
 use ostrakon_linux::offline::{Volume, checksum};
@@ -53,7 +52,7 @@ fn fill_log(fixture: &Fixture, index: u64, quiet_ms: u32) {
         writer: Rid::new(1).unwrap(),
         host: HostId(1),
         boot: BootId([1; 16]),
-        write_nr: ostrakon_core::format::ids::WriteNr(1),
+        write_nr: ostrakon_core::format::WriteNr(1),
         term: Term(1),
         kind: ostrakon_core::format::VoteKind::Vote,
         vote_for: None,
@@ -65,7 +64,7 @@ fn fill_log(fixture: &Fixture, index: u64, quiet_ms: u32) {
         doublings: 0,
         round: 0,
         answer: None,
-        cycle: ostrakon_core::platform::time::Duration(1_000),
+        cycle: ostrakon_core::Duration(1_000),
     };
     encode_quorum(&head, &log, at, state.volume, checksum, &mut block);
     let image = File::options().write(true).open(fixture.image()).unwrap();

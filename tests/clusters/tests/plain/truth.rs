@@ -3,8 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ostrakon_core::format::ids::{Ballot, Rid, Term};
-use ostrakon_core::platform::event::Unmounted;
+use ostrakon_core::{Ballot, Rid, Term, Unmounted};
 use ostrakon_harness::fixture::Fixture;
 use ostrakon_simulator::check::TableCopy;
 use ostrakon_simulator::host::ProcId;

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ostrakon_core::Rid;
 use ostrakon_core::format::hello::{CHALLENGE_BYTES, Offer};
-use ostrakon_core::format::ids::Rid;
 use ostrakon_core::format::wire::{Command, Greeting, Status};
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::cluster::log::Mark;

@@ -1,11 +1,13 @@
 //! Memory declarations, and the cards that may come to a pair from elsewhere.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::{BootId, HostId, Term};
-use ostrakon_core::format::{ClientRecord, LogEntry, SUPER_COPIES, encode_table_block};
+use ostrakon_core::format::{ClientRecord, SUPER_COPIES, encode_table_block};
 use ostrakon_core::store::tools::Codec;
 use ostrakon_core::store::{CallSlot, Frame, Layout, NewStore};
-use ostrakon_core::{Ballot, BlockNo, FenceParam, Geometry, NewVolume, Rid, SuperBlock, VolumeId, VolumeKey};
+use ostrakon_core::{
+    Ballot, BlockNo, BootId, FenceParam, Geometry, HostId, LogEntry, NewVolume, Rid, SuperBlock, Term,
+    VolumeId, VolumeKey,
+};
 use ostrakon_kit::kv::raw::{Parts, Sizes};
 use ostrakon_kit::kv::{Error, OpenError};
 

@@ -1,8 +1,7 @@
 //! Presents the serial link either as it is, or as a network that may have other hosts. Its `listen` can
 //! fail, and it counts how connections end.
 
-use ostrakon_core::platform::net::NetSink;
-use ostrakon_core::{Closed, ConnId, Instant, NetRequest};
+use ostrakon_core::{Closed, ConnId, Instant, NetRequest, NetSink};
 use ostrakon_kit::{LinkState, Network};
 
 use super::hardware::Hardware;

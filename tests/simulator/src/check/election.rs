@@ -1,8 +1,8 @@
 //! Checks of the election: the region, seals and fences.
 
 use ostrakon_core::bounds::{LEFT_OUT_MAX, LOG_ENTRIES_MAX, Limits, VOTERS_MAX};
-use ostrakon_core::format::ids::{Ballot, BlockNo, Rid, Term};
 use ostrakon_core::format::{QuorumHead, RegionBlock};
+use ostrakon_core::{Ballot, BlockNo, Rid, Term};
 
 use super::Leader;
 use crate::checksum::{checksum, padded};

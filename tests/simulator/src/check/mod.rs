@@ -13,10 +13,9 @@ mod votes;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ostrakon_core::bounds::LEFT_OUT_MAX;
-use ostrakon_core::format::ids::{Ballot, Mark, Rid};
 use ostrakon_core::format::wire::{RequestId, Status};
-use ostrakon_core::format::{ClientRecord, SuperBlock};
-use ostrakon_core::platform::event::{Event, Fault, Unmounted};
+use ostrakon_core::format::{ClientRecord, Mark};
+use ostrakon_core::{Ballot, Event, Fault, Rid, SuperBlock, Unmounted};
 
 use super::clock::Time;
 use super::disk::Area;

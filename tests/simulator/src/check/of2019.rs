@@ -2,8 +2,7 @@
 //! pass them too, but there they follow from stricter checks.
 
 use ostrakon_core::format::SUPER_COPIES;
-use ostrakon_core::format::ids::{Ballot, Rid, Term};
-use ostrakon_core::platform::event::Event;
+use ostrakon_core::{Ballot, Event, Rid, Term};
 
 use super::Leader;
 use crate::disk::Area;

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use ostrakon_core::format::ids::Ballot;
-use ostrakon_core::format::{SUPER_COPIES, SuperBlock};
+use ostrakon_core::format::SUPER_COPIES;
+use ostrakon_core::{Ballot, SuperBlock};
 
 use super::{Leader, order};
 use crate::checksum::checksum;

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ostrakon_core::format::ids::{Ballot, BlockNo, Rid};
 use ostrakon_core::format::wire::Status;
 use ostrakon_core::format::{CLIENTS_PER_BLOCK, ClientRecord, TableBlock};
-use ostrakon_core::platform::event::Event;
+use ostrakon_core::{Ballot, BlockNo, Event, Rid};
 
 use super::TableCopy;
 use crate::checksum::checksum;
@@ -124,10 +123,7 @@ impl World {
         let released = proc.dead
             && matches!(
                 proc.ended,
-                Some(
-                    ostrakon_core::platform::event::Unmounted::Farewell
-                        | ostrakon_core::platform::event::Unmounted::Barrier
-                )
+                Some(ostrakon_core::Unmounted::Farewell | ostrakon_core::Unmounted::Barrier)
             );
         if before.is_none() && released && counts {
             let name = proc.name.clone();

@@ -1,8 +1,8 @@
 //! Checks one voter's writes to the region: its write numbers and terms never decrease, it votes at most once
 //! per term, and it has one live ballot (R3).
 
-use ostrakon_core::format::ids::{Ballot, Rid, Term, WriteNr};
-use ostrakon_core::format::{QuorumHead, VoteKind};
+use ostrakon_core::format::{QuorumHead, VoteKind, WriteNr};
+use ostrakon_core::{Ballot, Rid, Term};
 
 use crate::world::{World, violate};
 

@@ -3,9 +3,10 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::{Rc, Weak};
 
+use ostrakon_core::Geometry;
 use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
+use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::format::stated_sectors;
-use ostrakon_core::format::{Geometry, SUPER_COPIES};
 use ostrakon_core::server::stream::Transfer;
 
 use super::{Piece, SECTORS};

@@ -12,13 +12,12 @@ mod pending;
 mod write_outcome;
 
 pub use device::{Area, Device, Moment};
+use ostrakon_core::{DiskError, DiskOutcome, DiskRequest, Duration};
 pub use pending::{DiskStep, PendingIo, PendingIoId, PendingIos, Piece, WriteFault};
 pub(crate) use write_outcome::WriteOutcome;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use ostrakon_core::format::SUPER_COPIES;
-use ostrakon_core::platform::disk::{DiskError, DiskOutcome, DiskRequest};
-use ostrakon_core::platform::time::Duration;
 
 use super::check::Landed;
 use super::clock::Time;
@@ -194,7 +193,7 @@ impl World {
     fn submit_read(
         &mut self,
         proc: ProcId,
-        id: ostrakon_core::platform::disk::IoId,
+        id: ostrakon_core::IoId,
         first: u64,
         count: u32,
         limit: Duration,
@@ -248,7 +247,7 @@ impl World {
         &mut self,
         proc: ProcId,
         host: usize,
-        id: ostrakon_core::platform::disk::IoId,
+        id: ostrakon_core::IoId,
         first: u64,
         bytes: &[u8],
         limit: Duration,

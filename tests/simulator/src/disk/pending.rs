@@ -1,6 +1,6 @@
 //! In-flight disk requests.
 
-use ostrakon_core::platform::disk::{DiskError, IoId};
+use ostrakon_core::{DiskError, IoId};
 
 use super::device::{Area, Moment};
 use crate::clock::{Time, Turn};

@@ -1,7 +1,7 @@
 //! What happens to the requests of a process that dies or is fenced.
 
 use ostrakon_core::bounds::SECTOR_BYTES;
-use ostrakon_core::platform::event::{Event, Fault};
+use ostrakon_core::{Event, Fault};
 
 use super::{Area, DiskStep, PendingIo, PendingIoId, SECTORS};
 use crate::check::Landed;
@@ -156,7 +156,7 @@ impl World {
                 pending.io,
                 pending.first,
                 pending.count,
-                Err(ostrakon_core::platform::disk::DiskError::Failed),
+                Err(ostrakon_core::DiskError::Failed),
             );
             refused.submitted = self.now;
             let refused = self.in_flight.add(refused);

@@ -13,7 +13,7 @@ mod svg;
 mod tests;
 mod timeline;
 
-use ostrakon_core::format::SuperBlock;
+use ostrakon_core::SuperBlock;
 
 use super::clock::Time;
 use super::host::ProcId;

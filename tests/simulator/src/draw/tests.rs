@@ -26,7 +26,7 @@ fn fence_is_drawn_on_its_target_process() {
     let died = world.now;
     world.crash(first);
     world.expect("another one that silences it", |world| {
-        world.count_all_events(|event| matches!(event, ostrakon_core::platform::event::Event::Sealed(_))) > 1
+        world.count_all_events(|event| matches!(event, ostrakon_core::Event::Sealed(_))) > 1
     });
     // The host of the first server is back before the fence acts.
     world.restart(first);

@@ -1,7 +1,6 @@
 //! Converts recorded events to what is drawn: the bands of each host, and the marks on them.
 
-use ostrakon_core::format::ids::Ballot;
-use ostrakon_core::platform::event::Event;
+use ostrakon_core::{Ballot, Event};
 
 use crate::clock::Time;
 use crate::host::ProcId;

@@ -1,7 +1,6 @@
 //! Runs a case, and checks the three guarantees.
 
-use ostrakon_core::platform::event::Fault;
-use ostrakon_core::{Event, Spares};
+use ostrakon_core::{Event, Fault, Spares};
 
 use super::fault::{ActiveFault, TICK};
 use super::{Case, Cluster, Component, FailureMode, SECOND};

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use ostrakon_core::platform::net::{ConnId, ProofOfDeath};
+use ostrakon_core::{ConnId, ProofOfDeath};
 
 use crate::clock::Time;
 use crate::host::ProcId;

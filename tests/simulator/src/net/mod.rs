@@ -10,13 +10,13 @@ mod stranger;
 
 pub use conn::{Conn, ConnKey, End, Owner, Pipe, Segment};
 pub use impostor::ImpostorKind;
+use ostrakon_core::{Closed, ConnId, NetRequest, ProofOfDeath};
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
 use ostrakon_core::format::hello::CHALLENGE_BYTES;
-use ostrakon_core::platform::net::{Closed, ConnId, NetRequest, ProofOfDeath};
 
 use super::clock::Time;
 use super::host::{Input, ProcId};

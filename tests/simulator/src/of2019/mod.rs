@@ -27,14 +27,11 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, REGION_BLOCKS};
-use ostrakon_core::format::ids::{BlockNo, BootId, HostId, Rid, Term};
-use ostrakon_core::format::{FenceParam, LogEntry, SUPER_COPIES};
-use ostrakon_core::mount::Platform;
-use ostrakon_core::platform::disk::{DiskOutcome, DiskRequest, IoId};
-use ostrakon_core::platform::event::{Event, Unmounted};
-use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
-use ostrakon_core::platform::net::NetRequest;
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::format::SUPER_COPIES;
+use ostrakon_core::{
+    BlockNo, BootId, DiskOutcome, DiskRequest, Duration, Event, FenceOutcome, FenceParam, FenceRequest,
+    HostId, Instant, IoId, LogEntry, NetRequest, Platform, Rid, Term, Unmounted,
+};
 
 use super::dice::Dice;
 pub use block::Super;
@@ -158,12 +155,12 @@ impl Mount {
     }
 
     /// Ballot of this node's server, if it serves.
-    pub fn serves(&self) -> Option<ostrakon_core::format::ids::Ballot> {
+    pub fn serves(&self) -> Option<ostrakon_core::Ballot> {
         self.serving.map(|term| self.ballot(term))
     }
 
-    fn ballot(&self, term: u64) -> ostrakon_core::format::ids::Ballot {
-        ostrakon_core::format::ids::Ballot {
+    fn ballot(&self, term: u64) -> ostrakon_core::Ballot {
+        ostrakon_core::Ballot {
             term: Term(term),
             rid: self.config.rid,
         }
@@ -500,7 +497,7 @@ impl Mount {
         let rid = Rid::new(victim.rid)?;
         Some(FenceRequest {
             victim: LogEntry {
-                ballot: ostrakon_core::format::ids::Ballot {
+                ballot: ostrakon_core::Ballot {
                     term: Term(victim.term),
                     rid,
                 },

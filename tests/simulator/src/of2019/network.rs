@@ -3,10 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
-use ostrakon_core::format::ids::{Ballot, Rid, Term};
-use ostrakon_core::platform::event::Event;
-use ostrakon_core::platform::net::{ConnId, NetRequest};
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::{Ballot, ConnId, Duration, Event, Instant, NetRequest, Rid, Term};
 
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 const PING: Duration = Duration::from_secs(1);

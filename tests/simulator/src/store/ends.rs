@@ -1,9 +1,6 @@
 //! The store and the client of one node.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::Rid;
-use ostrakon_core::platform::disk::DiskOutcome;
-use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::stream::{
     Backend, BadFrame, FrameBuffer, IsMounted, Membership, Phase, Seat, Site, Transfer,
 };
@@ -12,6 +9,7 @@ use ostrakon_core::store::{
     LONG_KEY_CALL_BYTES, Lane, Layout, Needs, Parallel, Piece, SeatHolder, SeatNumber, SeatSlot, Store,
     StoreMemory,
 };
+use ostrakon_core::{DiskOutcome, Instant, Rid};
 
 use super::ledger::Version;
 use super::{LANES, StoreProfile};

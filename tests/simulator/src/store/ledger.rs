@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 
-use ostrakon_core::format::ids::Rid;
+use ostrakon_core::Rid;
 use ostrakon_core::store::{
     Compare, Failure, Field, Item, Keys, Lane, LeaseId, Op, Relation, Request, Role, Watch,
 };

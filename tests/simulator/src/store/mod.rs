@@ -14,8 +14,8 @@ pub mod ledger;
 
 use std::collections::BTreeMap;
 
+use ostrakon_core::ConnId;
 use ostrakon_core::format::Kind;
-use ostrakon_core::platform::net::ConnId;
 use ostrakon_core::store::{Failure, HeadBlock, Lane, Layout, LeaseId, Notice};
 
 use super::clock::Time;

@@ -1,9 +1,7 @@
 //! For each check, a world with a violation, and one without.
 
-use ostrakon_core::format::SuperBlock;
-use ostrakon_core::format::ids::{BlockNo, Mark, Term};
-use ostrakon_core::platform::event::Unmounted;
-use ostrakon_core::platform::fence::FenceRequest;
+use ostrakon_core::format::Mark;
+use ostrakon_core::{BlockNo, FenceRequest, SuperBlock, Term, Unmounted};
 
 use super::stub::{
     ballot, begin_super, entry, expect_violation, lead, mark, region_block, seal, settle, stops, stranger,

@@ -1,7 +1,7 @@
 //! Checks that the disk has all faults of the fault model, and no others.
 
+use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::{BLOCK_BYTES, LATE_MAX, SECTOR_BYTES, TORN_MAX};
-use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::platform::checksum::Zeros;
 
 use super::stub::{
@@ -22,7 +22,7 @@ fn split_write_lands_piecewise_and_only_once() {
     let (at, block) = region_block(&world, 0, 7, &[]);
     let old = world.device.blocks(at.0, 1).to_vec();
     assert_ne!(old, block);
-    let mut pending = PendingIo::write(0, ostrakon_core::platform::disk::IoId(1), at.0, 1, Ok(()));
+    let mut pending = PendingIo::write(0, ostrakon_core::IoId(1), at.0, 1, Ok(()));
     pending.data = block.clone();
     pending.pieces = vec![Piece::new(0, 3), Piece::new(3, 8)];
     let id = world.in_flight.add(pending);
@@ -99,7 +99,7 @@ fn write_counts_as_landed_once_device_matches_it() {
 fn outstanding_quorum_region_write_may_land_again() {
     let mut world = world(1);
     let (at, block) = region_block(&world, 0, 7, &[]);
-    let mut pending = PendingIo::write(0, ostrakon_core::platform::disk::IoId(1), at.0, 1, Ok(()));
+    let mut pending = PendingIo::write(0, ostrakon_core::IoId(1), at.0, 1, Ok(()));
     pending.data = block.clone();
     pending.pieces = vec![Piece::new(0, 1), Piece::new(1, 8)];
     let id = world.in_flight.add(pending);

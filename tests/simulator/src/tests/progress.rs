@@ -1,7 +1,7 @@
 //! Tests of the time limits and the counts. A world that only seems to be healthy must be detected.
 
+use ostrakon_core::ConnId;
 use ostrakon_core::format::hello::HELLO_BYTES;
-use ostrakon_core::platform::net::ConnId;
 
 use crate::clock::Time;
 use crate::dice::Dice;

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::{Ballot, BlockNo, BootId, Fingerprint, Mark, Rid, Term, WriteNr};
 use ostrakon_core::format::{
-    ClientRecord, FenceParam, LogEntry, QuorumHead, SUPER_COPIES, SuperBlock, VoteKind, encode_quorum,
+    ClientRecord, Fingerprint, Mark, QuorumHead, SUPER_COPIES, VoteKind, WriteNr, encode_quorum,
     encode_table_block,
 };
-use ostrakon_core::platform::disk::{DiskRequest, IoId};
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::{
+    Ballot, BlockNo, BootId, DiskRequest, Duration, FenceParam, IoId, LogEntry, Rid, SuperBlock, Term,
+};
 
 use crate::checksum::checksum;
 use crate::dice::Dice;

@@ -1,7 +1,7 @@
 //! Tests of two writes to the region that contradict each other.
 
-use ostrakon_core::format::ids::{Term, WriteNr};
-use ostrakon_core::format::{QuorumHead, VoteKind};
+use ostrakon_core::Term;
+use ostrakon_core::format::{QuorumHead, VoteKind, WriteNr};
 
 use super::stub::{ballot, expect_violation, world, write_head};
 use crate::world::World;

@@ -1,7 +1,6 @@
 //! Hosts without a network. They elect through the disk, and the leader writes its heartbeat there.
 
-use ostrakon_core::platform::event::{Fault, GaveUp};
-use ostrakon_core::{BlockNo, Eagerness, Elector, Event, Unmounted};
+use ostrakon_core::{BlockNo, Eagerness, Elector, Event, Fault, GaveUp, Unmounted};
 use ostrakon_simulator::dice::Dice;
 use ostrakon_simulator::host_fault::HostFault;
 use ostrakon_simulator::machine::{Machine, Rules};

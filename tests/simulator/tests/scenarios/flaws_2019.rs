@@ -3,7 +3,7 @@
 //! The simulator checks its invariants after every step. Two leaders, a forgotten leader, a superblock
 //! rollback or a lost record fail any scenario.
 
-use ostrakon_core::platform::event::{Event, GaveUp, Unmounted};
+use ostrakon_core::{Event, GaveUp, Unmounted};
 use ostrakon_simulator::options::{FenceKind, Span};
 use ostrakon_simulator::{World, voters};
 

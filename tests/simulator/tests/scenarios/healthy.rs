@@ -1,7 +1,7 @@
 //! Healthy clients must get a slot, have time to return after an outage, and be able to leave.
 
 use ostrakon_core::format::SUPER_COPIES;
-use ostrakon_core::platform::event::{Event, Unmounted};
+use ostrakon_core::{Event, Unmounted};
 use ostrakon_simulator::host_fault::HostFault;
 use ostrakon_simulator::options::Options;
 use ostrakon_simulator::{World, voters};

@@ -2,7 +2,7 @@
 //! sends nothing, or breaks off in the middle of a greeting. This may cost time, but nobody may
 //! take the impostor for a server.
 
-use ostrakon_core::platform::event::{Event, Fault};
+use ostrakon_core::{Event, Fault};
 use ostrakon_simulator::host_fault::HostFault;
 use ostrakon_simulator::net::ImpostorKind;
 use ostrakon_simulator::{World, voters};

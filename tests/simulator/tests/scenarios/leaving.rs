@@ -1,7 +1,7 @@
 //! Scenarios in which mounts leave: alone, together, by force, and without a quorum.
 
 use ostrakon_core::format::SUPER_COPIES;
-use ostrakon_core::platform::event::{Event, Unmounted};
+use ostrakon_core::{Event, Unmounted};
 use ostrakon_simulator::disk::{Area, WriteFault};
 use ostrakon_simulator::options::Options;
 use ostrakon_simulator::{World, voters};

@@ -1,7 +1,7 @@
 //! Scenarios for each lesson that the authors of scoutfs learned after 2019, and for the
 //! smallest cluster: two hosts and one vote.
 
-use ostrakon_core::platform::event::{Event, GaveUp};
+use ostrakon_core::{Event, GaveUp};
 use ostrakon_simulator::{Scenario, World, voters};
 
 fn elections(world: &World) -> usize {

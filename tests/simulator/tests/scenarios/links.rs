@@ -1,6 +1,6 @@
 //! Arbitrary network partitions. If any voter can reach a quorum, such a voter must lead and stay leader.
 
-use ostrakon_core::platform::event::Event;
+use ostrakon_core::Event;
 use ostrakon_simulator::dice::Dice;
 use ostrakon_simulator::host_fault::HostFault;
 use ostrakon_simulator::options::{Options, Span};

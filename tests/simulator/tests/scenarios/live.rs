@@ -1,8 +1,7 @@
 //! A live quorum must elect a leader and keep it, whatever is wrong with one host or with the network. There
 //! is a scenario for each way in which this once failed.
 
-use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::platform::event::{Event, Fault};
+use ostrakon_core::{BlockNo, Event, Fault};
 use ostrakon_simulator::disk::{Area, WriteFault};
 use ostrakon_simulator::host_fault::HostFault;
 use ostrakon_simulator::options::{FenceKind, Span};

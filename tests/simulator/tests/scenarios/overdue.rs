@@ -3,8 +3,7 @@
 
 use ostrakon_core::bounds::LOOK_INTERVAL;
 use ostrakon_core::format::SUPER_COPIES;
-use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::platform::event::{Event, Fault};
+use ostrakon_core::{BlockNo, Event, Fault};
 use ostrakon_simulator::options::FenceKind;
 use ostrakon_simulator::scenario::Scenario;
 use ostrakon_simulator::{World, voters};
@@ -27,7 +26,7 @@ fn hand_over(world: &mut World) -> (usize, [Vec<u8>; 2], [Vec<u8>; 2]) {
     world.unmount(old);
     let mut copies_when = |what, is_old: bool| {
         world.expect(what, |world| {
-            let fits = |state: &ostrakon_core::format::SuperBlock| {
+            let fits = |state: &ostrakon_core::SuperBlock| {
                 state.server_addr.is_none() && (state.server == ballot) == is_old
             };
             world

@@ -1,6 +1,6 @@
 //! Fence agents on a power switch. Each script also runs without the rule that it is about, and must then fail.
 
-use ostrakon_core::platform::event::{Event, GaveUp, Unmounted};
+use ostrakon_core::{Event, GaveUp, Unmounted};
 use ostrakon_simulator::agent::AgentProfile;
 use ostrakon_simulator::host_fault::HostFault;
 use ostrakon_simulator::machine::{Machine, Rules};

@@ -2,7 +2,7 @@
 //! always elect a leader. Healthy hosts must not be harmed meanwhile.
 
 use ostrakon_core::bounds::LOG_ENTRIES_MAX;
-use ostrakon_core::platform::event::{Event, GaveUp, Silenced};
+use ostrakon_core::{Event, GaveUp, Silenced};
 use ostrakon_simulator::dice::Dice;
 use ostrakon_simulator::options::{FenceKind, Span};
 use ostrakon_simulator::trace::TraceMode;

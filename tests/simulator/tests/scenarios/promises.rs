@@ -1,6 +1,6 @@
 //! How long a cluster is without a leader after one fault. `docs/internals/design.md` promises these times.
 
-use ostrakon_core::platform::event::Event;
+use ostrakon_core::Event;
 use ostrakon_simulator::scenario::Scenario;
 use ostrakon_simulator::{Options, World, voters};
 

@@ -1,9 +1,9 @@
 //! Runs each safety rule's scenario with all rules enabled, where it must pass. `rules_off.rs` checks that it
 //! fails with the rule disabled.
 
-use ostrakon_core::format::{SUPER_COPIES, SuperBlock};
-use ostrakon_core::platform::event::{Event, Fault};
+use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::safety::Rule;
+use ostrakon_core::{Event, Fault, SuperBlock};
 use ostrakon_simulator::disk::{Area, WriteFault};
 use ostrakon_simulator::rule_scenarios::rule_scenarios;
 use ostrakon_simulator::{Options, voters};

@@ -1,6 +1,6 @@
 //! Complete nodes on a volume without a fence. `src/sim/seats.rs` says what is checked.
 
-use ostrakon_core::platform::event::Event;
+use ostrakon_core::Event;
 use ostrakon_simulator::disk::{Area, WriteFault};
 use ostrakon_simulator::machine::Rules;
 use ostrakon_simulator::run::random_run_under;

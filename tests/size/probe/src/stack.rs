@@ -2,8 +2,7 @@
 //! stack. The stack is a trait object, so only this adapter is measured.
 
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
-use ostrakon_core::platform::net::NetSink;
-use ostrakon_core::{Closed, ConnId, Instant, NetRequest};
+use ostrakon_core::{Closed, ConnId, Instant, NetRequest, NetSink};
 use ostrakon_kit::{Error, Network};
 
 /// The outgoing message buffer.

@@ -1,7 +1,7 @@
 //! Adds the key-value store to the size probe in `mount.rs`: the client, and in a voter also the server.
 //! A *lane* is one of the client's request slots.
 
-use ostrakon_core::server::service::NoService;
+use ostrakon_core::NoService;
 use ostrakon_core::store::{self, Application, Client, Failure, Lane, Piece, Request, WithStreams};
 
 /// Maximum number of client requests in flight.

@@ -7,8 +7,7 @@ use core::mem::offset_of;
 
 use ::ostrakon_kit::Network;
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
-use ostrakon_core::platform::net::NetSink;
-use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest};
+use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest, NetSink};
 
 use crate::convert::{check_pointer, read_callbacks};
 use crate::kit::error::KitOutcome;

@@ -14,8 +14,8 @@ use core::mem::{MaybeUninit, forget, take};
 use core::ops::ControlFlow;
 
 use ostrakon_core::platform::handover::HandoverBackoff;
-use ostrakon_core::server::service::{Reply, Request};
 use ostrakon_core::server::stream::{Backend, BadFrame, Caller, FrameBuffer};
+use ostrakon_core::server::{Reply, Request};
 use ostrakon_core::store::{Client, Maintained, Notice, Parallel, Store};
 use ostrakon_core::{
     Ballot, Config, Duration, FenceOutcome, FenceParam, FixedMemory, Instant, Mount, Rid, SEED_BYTES,

@@ -9,8 +9,7 @@
 
 use ostrakon_core::elector::servicing::Goal;
 use ostrakon_core::platform::handover::{HandoverBackoff, PROBATION};
-use ostrakon_core::server::service::{Reply, Request};
-use ostrakon_core::server::{Command, RequestId, Status};
+use ostrakon_core::server::{Command, Reply, Request, RequestId, Status};
 use ostrakon_core::{Ballot, Duration, Instant, Rid, Unmounted};
 
 use super::pair::Role;

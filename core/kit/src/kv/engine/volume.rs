@@ -9,12 +9,12 @@ use core::mem::take;
 
 use activity::idle_tag;
 use examiner::{Conclusion, Examiner, Reformat};
-use ostrakon_core::Eagerness;
-use ostrakon_core::format::{LogEntry, VolumeFormat};
+use ostrakon_core::format::VolumeFormat;
 use ostrakon_core::volume::{Opener, Step};
 use ostrakon_core::{
     Ballot, Duration, FenceOutcome, FenceParam, Instant, SEED_BYTES, Unmounted, VolumeId, VolumeKey,
 };
+use ostrakon_core::{Eagerness, LogEntry};
 use verdict::Capacity;
 
 use super::{Engine, Phase, StoreMount, expect_mount};

@@ -6,12 +6,11 @@ use alloc::vec::Vec;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::Kind;
-use ostrakon_core::format::ids::Term;
 use ostrakon_core::platform::checksum::portable;
 use ostrakon_core::store::{Block, Notice, SeatNumber};
 use ostrakon_core::{
     Ballot, BlockNo, DiskError, DiskOutcome, DiskRequest, Duration, Geometry, Instant, IoId, Rid, SuperBlock,
-    VolumeId, VolumeKey,
+    Term, VolumeId, VolumeKey,
 };
 
 use crate::blocks::{Codec, CopyLabel, Identity, LABELS, Label, SLOTS, UNDO_HEADER, identify, slot_block};

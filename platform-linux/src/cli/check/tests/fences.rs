@@ -1,6 +1,6 @@
 //! Agents, their map, and the watchdog.
 
-use ostrakon_core::format::FenceParam;
+use ostrakon_core::FenceParam;
 
 use super::*;
 use crate::fence::host_at;

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ostrakon_core::format::ids::VolumeId;
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::{Duration, VolumeId};
 
 use super::*;
 use crate::host::HostEvent;

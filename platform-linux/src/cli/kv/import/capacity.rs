@@ -1,7 +1,7 @@
 //! Capacity checks that `kv import` runs before its first write: request limits and the store's quota.
 //! Also finds the point at which an interrupted import can resume.
 
-use ostrakon_core::format::Geometry;
+use ostrakon_core::Geometry;
 use ostrakon_core::store::Layout;
 use ostrakon_core::store::tools::{LEASE_CHARGE, Packing, put_charge};
 

@@ -227,7 +227,7 @@ fn read_file(args: &Args, input: &mut Input) -> Result<Origin, CommandError> {
 
 #[cfg(test)]
 mod tests {
-    use ostrakon_core::format::Geometry;
+    use ostrakon_core::Geometry;
     use ostrakon_core::store::Layout;
 
     use super::*;

@@ -5,8 +5,7 @@
 use std::path::Path;
 use std::time::Instant;
 
-use ostrakon_core::format::LogEntry;
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::{Duration, LogEntry};
 
 use super::{Drill, RETURN_TIME, print_progress, seconds};
 use crate::cli::service::commands::find_host;

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Instant;
 
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::Duration;
 
 use self::observe::{OBSERVE_TIME, require_client_access};
 use self::trial_key::TrialKey;

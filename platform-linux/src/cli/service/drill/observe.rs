@@ -1,6 +1,6 @@
 //! What a drill must see before it reports that a host works.
 
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::Duration;
 
 use super::Drill;
 use crate::host::Part;

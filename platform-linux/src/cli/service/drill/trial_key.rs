@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::Duration;
 
 use super::print_progress;
 use crate::cli::Exit;

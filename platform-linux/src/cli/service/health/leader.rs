@@ -5,7 +5,8 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use ostrakon_core::format::ids::{Ballot, WriteNr};
+use ostrakon_core::Ballot;
+use ostrakon_core::format::WriteNr;
 
 use crate::offline::store::{Scope, Source, Survey};
 use crate::offline::{Region, Volume};

@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use ostrakon_core::format::LogEntry;
-use ostrakon_core::platform::time::Instant;
+use ostrakon_core::{Instant, LogEntry};
 
 use super::{Health, LeaderStatus};
 use crate::host::last_leader;

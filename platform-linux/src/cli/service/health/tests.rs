@@ -1,4 +1,4 @@
-use ostrakon_core::format::ids::{Ballot, Rid, Term};
+use ostrakon_core::{Ballot, Rid, Term};
 
 use super::*;
 use crate::disk::Access;

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::Instant;
 
-use ostrakon_core::platform::fence::{FenceOutcome, FenceStatus};
+use ostrakon_core::{FenceOutcome, FenceStatus};
 use ostrakon_harness::wait::{find, until};
 use rustix::fs::{CWD, Mode, mkfifoat};
 
@@ -200,7 +200,7 @@ fn reboot_is_never_cancelled() {
 
 /// Runs the self-test that is due in this minute, and returns its changes.
 fn changes_at(trial: &mut Trial, minute: u64) -> Vec<Fenceability> {
-    let now = ostrakon_core::platform::time::Instant(minute * 60_000_000);
+    let now = ostrakon_core::Instant(minute * 60_000_000);
     find("the end of the test", || {
         let changes = trial.poll(now, true);
         (!trial.is_running()).then_some(changes)
@@ -243,7 +243,7 @@ fn self_test_reads_a_changing_map_once() {
     // A pipe holds the first reader until the edited map is in place.
     mkfifoat(CWD, path("map"), Mode::RUSR | Mode::WUSR).unwrap();
     let mut trial = Trial::new(rack.config.clone(), Arc::new(|| {}));
-    trial.poll(ostrakon_core::platform::time::Instant(0), true);
+    trial.poll(ostrakon_core::Instant(0), true);
     let mut pipe = fs::File::create(path("map")).unwrap();
     fs::rename(path("edited"), path("map")).unwrap();
     pipe.write_all(b"10.0.0.1 plug=1").unwrap();
@@ -290,7 +290,7 @@ fn no_query_starts_without_a_leader() {
     let rack = Rack::new("*").agent("fence_x", POWER, "");
     let mut trial = Trial::new(rack.config.clone(), Arc::new(|| {}));
 
-    trial.poll(ostrakon_core::platform::time::Instant(0), false);
+    trial.poll(ostrakon_core::Instant(0), false);
     assert!(!trial.is_running());
     // Like a query that was waiting for its turn when the leader went away.
     assert!(find_problem(&rack.config).unwrap().contains("had no leader"));

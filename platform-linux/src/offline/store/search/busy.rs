@@ -1,7 +1,7 @@
 //! The part of the random test that verifies a store while its leader writes.
 
 use fastrand::Rng;
-use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::BlockNo;
 use ostrakon_core::store::tools::Link;
 
 use super::load::Leader;

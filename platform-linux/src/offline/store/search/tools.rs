@@ -6,11 +6,10 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use fastrand::Rng;
-use ostrakon_core::NewVolume;
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::store::Layout;
 use ostrakon_core::store::tools::{Link, Row};
+use ostrakon_core::{BlockNo, NewVolume};
 use ostrakon_store_tests::world::World;
 use tempfile::NamedTempFile;
 

@@ -6,8 +6,8 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::BlockNo;
 use ostrakon_harness::released;
 use tempfile::NamedTempFile;
 

@@ -6,10 +6,9 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
 
-use ostrakon_core::platform::event::{Fault, GaveUp};
 use ostrakon_core::{
-    Ballot, DiskError, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership,
-    PeerSignal, Remains,
+    Ballot, DiskError, Duration, Event, Fault, FenceOutcome, FenceParam, FenceRequest, GaveUp, Instant,
+    Leadership, PeerSignal, Remains,
 };
 use ostrakon_kit::Board;
 use ostrakon_kit::embedded_hal::delay::DelayNs;

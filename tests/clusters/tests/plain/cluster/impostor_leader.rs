@@ -8,15 +8,12 @@ use std::thread;
 use std::time::Duration;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, MESSAGE_BYTES_MAX, TERM_MAX};
-use ostrakon_core::format::FenceParam;
-use ostrakon_core::format::ids::{Ballot, Rid, Term};
-use ostrakon_core::platform::config::{Config, VoterConfig};
-use ostrakon_core::platform::disk::{DiskOutcome, DiskRequest, IoId};
-use ostrakon_core::platform::net::NetRequest;
-use ostrakon_core::server::service::NoService;
 use ostrakon_core::server::{Server, State};
 use ostrakon_core::session::handshake::Entropy;
 use ostrakon_core::superblock::SuperWriter;
+use ostrakon_core::{
+    Ballot, Config, DiskOutcome, DiskRequest, FenceParam, IoId, NetRequest, NoService, Rid, Term, VoterConfig,
+};
 use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::failure::{Failure, Result, ensure};
 use ostrakon_harness::processes::children;

@@ -8,9 +8,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::thread;
 use std::time::Duration;
 
+use ostrakon_core::HostId;
 use ostrakon_core::bounds::VOTERS_MAX;
 use ostrakon_core::format::hello::CHALLENGE_BYTES;
-use ostrakon_core::format::ids::HostId;
 use ostrakon_harness::cluster::Cluster;
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::cluster::log::Mark;

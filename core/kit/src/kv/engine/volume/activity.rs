@@ -18,11 +18,12 @@ use core::num::NonZeroU8;
 use core::ops::Range;
 
 use ostrakon_core::bounds::REGION_BLOCKS;
-use ostrakon_core::format::ids::{BootId, Term, WriteNr};
-use ostrakon_core::format::{CLIENTS_PER_BLOCK, RegionBlock, SUPER_COPIES, TableBlock, intact_header};
+use ostrakon_core::format::{
+    CLIENTS_PER_BLOCK, RegionBlock, SUPER_COPIES, TableBlock, WriteNr, intact_header,
+};
 use ostrakon_core::platform::checksum::Checksum;
 use ostrakon_core::store::tools::HeadEvidence;
-use ostrakon_core::{BlockNo, FenceParam, Geometry, SuperBlock};
+use ostrakon_core::{BlockNo, BootId, FenceParam, Geometry, SuperBlock, Term};
 
 use super::verdict::client_table_fits;
 

@@ -14,14 +14,13 @@
 //! superblock in between, to prove that reads work.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::{BootId, HostId, Term};
-use ostrakon_core::format::{BlockError, Doorbell, LogEntry, SUPER_COPIES, VERSION, intact_header};
+use ostrakon_core::format::{BlockError, Doorbell, SUPER_COPIES, VERSION, intact_header};
 use ostrakon_core::store::HeadBlock;
 use ostrakon_core::store::tools::Codec;
 use ostrakon_core::volume::{ControlRate, OpenError, Slot, Step};
 use ostrakon_core::{
-    Ballot, BlockNo, Config, DiskError, DiskOutcome, DiskRequest, Duration, FenceOutcome, FenceParam,
-    FenceRequest, Geometry, Instant, IoId, SuperBlock, VolumeId,
+    Ballot, BlockNo, BootId, Config, DiskError, DiskOutcome, DiskRequest, Duration, FenceOutcome, FenceParam,
+    FenceRequest, Geometry, HostId, Instant, IoId, LogEntry, SuperBlock, Term, VolumeId,
 };
 
 use super::activity::{Activity, User, idle_tag};
