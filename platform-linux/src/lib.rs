@@ -48,11 +48,9 @@ mod shim;
 mod sys;
 mod text_file;
 
-#[cfg(test)]
-use ostrakon_harness::aborts;
+use ostrakon_linux_shim::stderr_log;
 #[doc(no_inline)]
 pub use ostrakon_linux_shim::{clock, entropy};
 #[doc(hidden)]
 pub use setup::recovery::simulated_advice;
-use shim::stderr_log;
 pub use shim::{disk, machine, net, untrusted};

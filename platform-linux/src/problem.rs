@@ -5,6 +5,8 @@ use std::fmt::{self, Display};
 
 use serde::{Deserialize, Serialize};
 
+use crate::disk::{IoError, OpenError};
+
 /// What is wrong, and what to do about it. `Display` writes both.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Problem {
@@ -101,6 +103,18 @@ impl From<&str> for Problem {
 impl From<fmt::Arguments<'_>> for Problem {
     fn from(text: fmt::Arguments<'_>) -> Self {
         text.to_string().into()
+    }
+}
+
+impl From<&OpenError> for Problem {
+    fn from(error: &OpenError) -> Self {
+        Self::from(format!("{error:#}")).or_remedy(error.remedy())
+    }
+}
+
+impl From<IoError> for Problem {
+    fn from(error: IoError) -> Self {
+        Self::from(format!("{error:#}")).or_remedy(error.remedy())
     }
 }
 

@@ -31,13 +31,3 @@ pub mod untrusted {
     #[doc(no_inline)]
     pub use ostrakon_linux_shim::untrusted::{printable, printable_json};
 }
-
-pub(crate) mod stderr_log {
-    pub(crate) use ostrakon_linux_shim::stderr_log::*;
-
-    /// Lets the test runner capture the line. The shim's `cfg!(test)` is false in this crate's tests.
-    #[cfg(test)]
-    pub(crate) fn log_error(message: impl std::fmt::Display) {
-        eprintln!("ostrakon: {message}");
-    }
-}

@@ -53,7 +53,7 @@ pub(crate) struct Capture {
 
 impl Capture {
     pub(crate) fn of(store: &Connection, is_abandoned: impl Fn() -> bool) -> Result<Self, SaveError> {
-        let users = Users::read(store)?;
+        let users = kv::read_users(store)?;
         let mut records = BufWriter::with_capacity(PART_BYTES, tempfile::tempfile()?);
         let mut record = Vec::new();
         let mut offset = 0;

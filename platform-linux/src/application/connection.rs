@@ -36,9 +36,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Effectively forever. A longer timeout could overflow.
 const TIMEOUT_MAX_MICROS: u128 = 1 << 62;
 
-/// A client of the application, whichever host leads. Its own thread keeps it in the cluster. Dropping it
-/// leaves the cluster, and the leader then reclaims what it held. A fenced client should [`close`](Self::close)
-/// instead: a drop waits only 1 s for the leader, and promises nothing if the client has named no disk.
+/// A client of the application, whichever host leads. `durable::Connection` in `ostrakon-linux` wraps it, and
+/// documents its methods.
 #[derive(Debug)]
 pub struct Connection {
     rid: Rid,
@@ -54,11 +53,6 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Joins the cluster of the volume on `device`, without waiting for a leader. `timeout` limits each
-    /// call, and should outlast a failover.
-    ///
-    /// # Errors
-    /// If the volume cannot be opened, or belongs to a store or another application.
     pub fn open(device: impl AsRef<Path>, spec: Spec, timeout: std::time::Duration) -> io::Result<Self> {
         let device = device.as_ref();
         Self::join(device, spec, limited(timeout)).inspect_err(|_| report_before_refusal(device, spec))
@@ -210,43 +204,21 @@ impl Connection {
         })
     }
 
-    /// Sends a request, and waits for its response. It is applied once, across any number of failovers.
-    /// The calls of several threads run one after another.
-    ///
-    /// # Errors
-    /// See [`CallError`].
     pub fn call(&self, request: &[u8]) -> Result<Vec<u8>, CallError> {
         self.check_usable()?;
         self.shared
             .run(Operation::Request(request.to_vec()), self.timeout)
     }
 
-    /// Writes to the data disk with this index in [`open_with_disks`](Self::open_with_disks), and returns once the
-    /// bytes are durable. Their length and `offset` are multiples of 4,096, and their address can be any. Several
-    /// threads can write at once.
-    ///
-    /// # Errors
-    /// [`InvalidInput`](io::ErrorKind::InvalidInput) for a wrong index or range, which changes nothing. After any
-    /// error of the disk, the connection refuses all writes and calls with [`CallError::WriteFailed`]. It also
-    /// refuses writes once it has ended or was evicted. Such a refusal has the `CallError` as its inner error.
     pub fn write_at(&self, disk: usize, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.disks
             .write(disk, bytes, offset, || self.check_right_to_write())
     }
 
-    /// Fills `bytes` from a data disk, past this host's cache. The arguments are as for
-    /// [`write_at`](Self::write_at).
-    ///
-    /// # Errors
-    /// For a wrong index or range, or if the disk fails. The connection stays usable.
     pub fn read_at(&self, disk: usize, bytes: &mut [u8], offset: u64) -> io::Result<()> {
         self.disks.read(disk, bytes, offset)
     }
 
-    /// The size of a data disk, in bytes.
-    ///
-    /// # Errors
-    /// For a wrong index, or if the disk fails.
     pub fn disk_bytes(&self, disk: usize) -> io::Result<u64> {
         self.disks.size(disk)
     }
@@ -275,27 +247,14 @@ impl Connection {
         Ok(())
     }
 
-    /// The node ID, which the application sees as [`Request::client`](ostrakon_core::durable::Request::client).
     pub const fn rid(&self) -> Rid {
         self.rid
     }
 
-    /// Whether the connection has ended or was evicted, a write has failed, or this process's voter is stopping or
-    /// has stopped. It then stays true. A fenced client should stop writing, and [`close`](Self::close). This does
-    /// not block, and replaces no fence: a process may freeze right after it.
     pub fn must_close(&self) -> bool {
         self.check_right_to_write().is_err() || shutdown::has_begun_for(self.shared.volume)
     }
 
-    /// Leaves the cluster, also after an eviction. The leader reclaims what a fenced client holds after its
-    /// `io-timeout`, or the data disks' longer one, because a failed write may still land. This call does not wait for that.
-    ///
-    /// A client that makes its own writes thereby promises that all of them have returned, and that it makes no
-    /// more. This call first flushes the whole host's dirty pages for it, which can take long.
-    ///
-    /// # Errors
-    /// If no leader has recorded the close. This host is then fenced, unless one of its voters or fenced clients
-    /// reports it in time.
     pub fn close(mut self) -> Result<(), CallError> {
         if self.is_forked_copy() {
             return Err(CallError::Forked);

@@ -16,12 +16,12 @@ pub enum CallError {
     /// reclaimed, and the request may have been applied. Open a new connection.
     Ended,
     /// A fenced client was evicted, and the request may have been applied. Stop writing, and
-    /// [`close`](super::Connection::close) the connection before this host is fenced.
+    /// `close` the connection before this host is fenced.
     Evicted,
     /// A write to a data disk has failed, and may still land. No request may free its blocks, so
-    /// [`close`](super::Connection::close) the connection.
+    /// `close` the connection.
     WriteFailed,
-    /// [`close`](super::Connection::close) could not flush this host's dirty pages in time.
+    /// `close` could not flush this host's dirty pages in time.
     NotFlushed,
     /// This process is a forked child of the one that has opened the connection.
     Forked,

@@ -15,6 +15,6 @@ mod error;
 mod reports;
 pub(crate) mod shutdown;
 
-pub use connection::Connection;
+pub(crate) use connection::Connection;
 pub use error::CallError;
 pub(crate) use reports::{report_as_voter, report_before_refusal};

@@ -5,6 +5,7 @@
 
 mod check;
 mod clear_log;
+mod client_disks;
 mod daemon;
 mod dump;
 mod etcd;
@@ -25,7 +26,7 @@ mod mirror;
 mod mount;
 mod mount_args;
 mod order_unit;
-pub(crate) mod panic;
+mod panic;
 mod rekey;
 mod rescue_journal;
 mod run;
@@ -41,6 +42,7 @@ mod time;
 mod trust_disk;
 mod upgrade;
 mod usage_error;
+mod voter;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -60,11 +62,13 @@ use daemon::Daemon;
 use service::file::ServiceFile;
 use target::{Configured, advice};
 
+pub(crate) use client_disks::check_client_disks;
 #[doc(hidden)]
 pub use etcd::gateway as front;
 pub use exit::Exit;
 #[doc(hidden)]
 pub use service::file::{ConfigKey, config_keys};
+pub use voter::run_voter;
 
 /// Exit codes, at the end of each help text that has no list of its own.
 const EXIT_CODES: &str = "\
@@ -250,7 +254,7 @@ fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
 }
 
 /// Runs `line`, a `mount` command for a voter, with an application.
-pub(crate) fn mount_voter(line: Vec<OsString>, application: OwnApplication) -> Result<ExitCode, Exit> {
+fn mount_voter(line: Vec<OsString>, application: OwnApplication) -> Result<ExitCode, Exit> {
     // Even a line with an unknown option names the device.
     let subject = line.get(2).cloned();
     parse_and_mount(line, application).inspect_err(|_| {
@@ -271,7 +275,7 @@ fn parse_and_mount(line: Vec<OsString>, application: OwnApplication) -> Result<E
 }
 
 /// The options of `ostrakon mount` without any flag.
-pub(crate) fn default_options() -> crate::setup::Options {
+fn default_options() -> crate::setup::Options {
     let syntax = <mount_args::Args as clap::Args>::augment_args(clap::Command::new("mount"));
     let matches = syntax.try_get_matches_from(["mount", "DEVICE"]);
     let args = matches.and_then(|matches| mount_args::Args::from_arg_matches(&matches));
@@ -288,7 +292,7 @@ fn prepare_process() {
 }
 
 /// Keeps the volume key out of core dumps. Programs that the command executes can still dump core.
-pub(crate) fn forbid_core_dumps() -> Result<(), Exit> {
+fn forbid_core_dumps() -> Result<(), Exit> {
     rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)
         .map_err(|errno| Exit::Failed.because(format_args!("cannot disable core dumps: {errno}")))
 }

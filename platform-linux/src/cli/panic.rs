@@ -26,7 +26,7 @@ pub(crate) fn abort_on_panic() {
 
 #[cfg(test)]
 mod tests {
-    use crate::aborts::assert_aborts;
+    use ostrakon_harness::aborts::assert_aborts;
 
     #[test]
     fn panic_in_one_thread_ends_the_whole_process() {

@@ -2,13 +2,15 @@
 //! [`Application`], pass it to [`run_voter`] on each voter, and send requests through a [`Connection`].
 //! The guides are docs/own-service.md and docs/direct-writers.md.
 
-mod fenced_client;
-mod voter;
+mod connection;
 
 pub use ostrakon_core::Rid;
 pub use ostrakon_core::durable::{
     Application, Buffer, Error, FenceStage, FencedClient, Problem, Request, Spec,
 };
 
-pub use self::voter::run_voter;
-pub use crate::application::{CallError, Connection};
+pub use self::connection::Connection;
+#[doc(inline)]
+pub use crate::application::CallError;
+#[doc(inline)]
+pub use crate::cli::run_voter;

@@ -47,6 +47,7 @@ mod lock;
 mod mailbox;
 mod polled;
 mod requests;
+mod users;
 
 pub use answer::{Answer, Entry, Lease, Part};
 pub use connection::Connection;
@@ -61,6 +62,9 @@ pub use ostrakon_core::store::{
 };
 pub use polled::PolledMount;
 pub use requests::Outcome;
+#[doc(hidden)]
+pub use users::read_users;
+pub(crate) use users::write_users;
 
 /// The private value (store metadata outside the key space) that holds the etcd gateway's users. Backups
 /// include only this slot.

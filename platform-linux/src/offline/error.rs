@@ -116,18 +116,6 @@ impl fmt::Display for OfflineError {
 
 impl std::error::Error for OfflineError {}
 
-impl From<&OpenError> for Problem {
-    fn from(error: &OpenError) -> Self {
-        Self::from(format!("{error:#}")).or_remedy(error.remedy())
-    }
-}
-
-impl From<IoError> for Problem {
-    fn from(error: IoError) -> Self {
-        Self::from(format!("{error:#}")).or_remedy(error.remedy())
-    }
-}
-
 impl OfflineError {
     /// The problem, for a caller that knows a better way to say how to format a blank device.
     pub(crate) fn advising(&self, how_to_format: &str) -> Problem {

@@ -10,14 +10,13 @@ use super::destination::Destination;
 use super::offline::Reading;
 use super::progress;
 use super::session::{CommandError, Volume};
-use super::users::Users;
 use crate::cli::{Exit, advice};
 use crate::kv::{
     Connection, Detail, Error, Failure, Keys, LeaseId, Op, Part, PartialKeys, Range, Request,
-    UNFINISHED_IMPORT,
+    UNFINISHED_IMPORT, read_users,
 };
 use crate::offline;
-use crate::offline::archive::{ENDED_LEASE_MS, Gaps, Leases, Writer, describe_ended_leases};
+use crate::offline::archive::{ENDED_LEASE_MS, Gaps, Leases, Users, Writer, describe_ended_leases};
 use crate::offline::change::ChangeError;
 use crate::offline::store::{Salvage, Source, StoreError};
 use crate::untrusted::printable;
@@ -132,7 +131,7 @@ fn export_from_leader(args: &Export, store: &Connection, writer: &mut Out) -> Re
     }
 
     let mut lost = BTreeSet::new();
-    let users = match Users::read(store) {
+    let users = match read_users(store) {
         Err(error @ Error::Store(Failure::Damaged(block) | Failure::Stuck { block, .. }))
             if args.tolerates(&error) =>
         {

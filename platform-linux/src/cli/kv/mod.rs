@@ -19,8 +19,7 @@ mod print;
 mod progress;
 mod session;
 mod txn;
-pub(super) mod users;
-mod verify;
+pub(super) mod verify;
 
 use super::Exit;
 use crate::kv::{Control, Request};

@@ -10,10 +10,10 @@ use super::refused;
 use super::spool::{KeyIndex, SpooledKey, Values};
 use crate::cli::kv::limits;
 use crate::cli::kv::session::CommandError;
-use crate::cli::kv::users::Users;
 use crate::kv::{
     Connection, Detail, Entry, Error, Extension, Failure, Keys, LeaseId, Op, Part, Range, Request, USERS_SLOT,
 };
+use crate::offline::archive::Users;
 use crate::offline::store::declaration::{Declaration, FORMAT_AGAIN};
 use crate::offline::store::growth::volume_mib_for;
 use crate::offline::store::limit::Limit;

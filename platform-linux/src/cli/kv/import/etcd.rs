@@ -11,8 +11,8 @@ use crate::cli::Exit;
 use crate::cli::etcd::gateway::Copied;
 use crate::cli::etcd::{cannot_start, gateway_program};
 use crate::cli::kv::session::CommandError;
-use crate::cli::kv::users::Users;
 use crate::kv::LeaseId;
+use crate::offline::archive::Users;
 
 fn failed(why: impl ToString) -> CommandError {
     CommandError::Because(Exit::Failed, why.to_string())

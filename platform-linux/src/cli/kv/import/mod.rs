@@ -28,13 +28,12 @@ use serde_json::json;
 use super::limits;
 use super::offline::Writing;
 use super::session::{CommandError, Target, Volume, require_served};
-use super::users::Users;
 use crate::cli::Exit;
 use crate::cli::etcd::Source;
 use crate::cli::show::print_line;
 use crate::clock;
-use crate::kv::{Connection, Detail, Error, Failure, IMPORT_SLOT, Keys, Op, Range};
-use crate::offline::archive::describe_ended_leases;
+use crate::kv::{Connection, Detail, Error, Failure, IMPORT_SLOT, Keys, Op, Range, read_users, write_users};
+use crate::offline::archive::{Users, describe_ended_leases};
 use crate::offline::mirror::select_temp_dir;
 use crate::stderr_log::log_error;
 use capacity::StoreSize;
@@ -264,7 +263,7 @@ fn prepare(
 
     let users = &content.origin.users;
     if !users.is_empty() {
-        check_stored_users(&Users::read(store)?, users, force)?;
+        check_stored_users(&read_users(store)?, users, force)?;
     }
     let revision = (content.origin.revision)
         .map(|original| revision::after(original, clock::unix_ms()))
@@ -305,7 +304,7 @@ fn prepare(
     // Restore the users before any key, so that no key is ever unprotected.
     let users = &content.origin.users;
     if !users.is_empty() {
-        users.write(store)?;
+        write_users(store, users)?;
         let state = if users.is_enforced { "on" } else { "off" };
         log_error(format_args!(
             "users and roles imported; authentication is {state}"

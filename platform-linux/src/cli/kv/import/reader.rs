@@ -9,9 +9,8 @@ use serde_json::error::Category;
 
 use super::objects::each_object;
 use crate::cli::kv::lease::parse_lease;
-use crate::cli::kv::users::Users;
 use crate::kv::LeaseId;
-use crate::offline::archive::{Gaps, Version, Writer, bytes_of, users_of};
+use crate::offline::archive::{Gaps, Users, Version, Writer, bytes_of, users_of};
 
 const KINDS: &str = "expected an export, an etcd snapshot, lines such as \
     {\"key\":\"a\",\"value\":\"b\"}, or the output of `etcdctl get -w json`";

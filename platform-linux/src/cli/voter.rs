@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use ostrakon_core::durable::{Application, Spec};
 
+use super::{Exit, forbid_core_dumps, mount_voter, panic};
 use crate::application::shutdown;
-use crate::cli::{self, Exit, forbid_core_dumps, panic};
 use crate::node::OwnApplication;
 use crate::sys::kernel;
 
@@ -35,5 +35,5 @@ fn run(application: OwnApplication, line: Vec<OsString>) -> Result<ExitCode, Exi
     panic::abort_on_panic();
     kernel::keep_exit_codes();
     forbid_core_dumps()?;
-    cli::mount_voter(line, application)
+    mount_voter(line, application)
 }
