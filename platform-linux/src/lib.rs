@@ -23,7 +23,7 @@
 //! Items hidden from this documentation exist for the programs `ostrakon` and `ostrakon-etcd` and their tests,
 //! and may change in any release. `ARCHITECTURE.md` in the repository maps the private modules.
 
-// Denied and not forbidden, because sys/kernel.rs and fence/reservation/passthrough.rs need it.
+// Denied and not forbidden, because fence/reservation/passthrough.rs needs it.
 #![deny(unsafe_code)]
 
 mod application;
@@ -35,18 +35,13 @@ mod fence;
 pub mod gateway_support;
 pub mod host;
 pub mod kv;
-mod leftovers;
 mod node;
 pub mod offline;
 pub mod placement;
-mod problem;
 mod program;
 mod report;
-mod runtime;
 mod setup;
 mod shim;
-mod sys;
-mod text_file;
 
 use ostrakon_linux_shim::stderr_log;
 #[doc(no_inline)]

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
 use ostrakon_linux::cli::front::{Audience, Problem};
-use ostrakon_linux::gateway_support::{user_name, user_of_client};
+use ostrakon_sys::local_users::{user_name, user_of_client};
 use tokio::net::TcpStream;
 
 use super::refused_users::RefusedUsers;

@@ -10,6 +10,9 @@ use std::thread::JoinHandle;
 use ostrakon_core::durable::{Client, Error, Spec};
 use ostrakon_core::server::stream::WithStreams;
 use ostrakon_core::{Duration, NoService, Rid};
+use ostrakon_sys::bounded;
+use ostrakon_sys::root::Root;
+use ostrakon_sys::runtime::{MountLock, Note, RuntimeDir};
 
 use super::data_disks::DataDisks;
 use super::dispatcher::{Dispatcher, Operation, Shared};
@@ -23,9 +26,6 @@ use crate::fence::is_address_of_this_host;
 use crate::host::{Host, HostOptions, Order};
 use crate::offline::Volume;
 use crate::offline::reserved::check_owner_as_client;
-use crate::runtime::{MountLock, Note, RuntimeDir};
-use crate::sys::bounded;
-use crate::sys::root::Root;
 
 /// How long a closing connection tries to unmount cleanly. Failing that, the leader evicts it later.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -379,7 +379,7 @@ mod tests {
         assert_eq!(copy.close(), Err(CallError::Forked));
         assert!(matches!(
             runtime.look_everywhere(rid),
-            crate::runtime::Found::Alive(_)
+            ostrakon_sys::runtime::Found::Alive(_)
         ));
     }
 

@@ -11,14 +11,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_sys::block_device::BlockDevice;
+use ostrakon_sys::devices;
+use ostrakon_sys::file_id::identity;
 
 use super::CallError;
 use super::error::invalid;
 use crate::disk::{Access, AlignedBuffer, DeviceFile, DeviceKind, IoError, OpenError};
 use crate::offline::superblock_of;
-use crate::sys::block_device::BlockDevice;
-use crate::sys::devices;
-use crate::sys::file_id::identity;
 
 /// A longer transfer is split, which bounds each thread's buffer.
 const TRANSFER_BYTES_MAX: usize = 8 << 20;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ostrakon_core::durable::Spec;
 use ostrakon_core::{Rid, VolumeId};
+use ostrakon_sys::bounded;
 
 use super::ended::{EndWatch, ended_clients};
 use super::{Connection, shutdown};
@@ -14,7 +15,6 @@ use crate::disk::Access;
 use crate::offline::Volume;
 use crate::offline::reserved::application_label;
 use crate::stderr_log::log_error;
-use crate::sys::bounded;
 
 /// The pause between two checks of this host's clients.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

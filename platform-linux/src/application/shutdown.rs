@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use ostrakon_core::{Duration, Instant, VolumeId};
+use ostrakon_sys::kernel;
 
 use super::dispatcher::Shared;
 use crate::clock;
 use crate::host::Order;
-use crate::sys::kernel;
 
 /// How long a program has to close its connections itself.
 const GRACE_TIME: Duration = Duration::from_secs(2);

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ostrakon_core::durable::{FencedClient, Label, Spec};
 use ostrakon_core::{FenceParam, FenceRequest, LogEntry, Rid};
+use ostrakon_sys::runtime::{Found, RuntimeDir};
 
 use super::show::print_line;
 use super::target::Configured;
@@ -20,7 +21,6 @@ use crate::fence::{Chain, FenceAgent, FenceConfig, FenceMap, Fencer, How, client
 use crate::machine;
 use crate::offline::state::read_state;
 use crate::offline::{Region, Table, Volume};
-use crate::runtime::{Found, RuntimeDir};
 use crate::stderr_log::log_error;
 
 /// How long the confirmation of a client's fence waits for a leader.
@@ -218,7 +218,7 @@ fn run_agents(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEnt
         volume: volume.state().volume,
         runtime: runtime.clone(),
         on_deposed: None,
-        disks: crate::leftovers::Disks::All,
+        disks: ostrakon_sys::leftovers::Disks::All,
     };
 
     let wake = move || {

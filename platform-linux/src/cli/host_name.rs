@@ -12,8 +12,9 @@ use std::ffi::OsString;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 
+use ostrakon_sys::problem::Problem;
+
 use crate::machine;
-use crate::problem::Problem;
 use crate::setup::{Cause, Failure};
 use crate::stderr_log::log_error;
 

@@ -13,10 +13,11 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::time::Duration;
 
+use ostrakon_sys::bounded;
+use ostrakon_sys::runtime::RuntimeDir;
+
 use super::Exit;
 use crate::offline::witness;
-use crate::runtime::RuntimeDir;
-use crate::sys::bounded;
 
 pub(super) const DIAGNOSIS_TIMEOUT: Duration = witness::TIMEOUT;
 

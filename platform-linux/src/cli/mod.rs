@@ -48,6 +48,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use ostrakon_sys::kernel;
 
 use rustix::process::DumpableBehavior;
 
@@ -57,7 +58,6 @@ use crate::net::reporter;
 use crate::node::OwnApplication;
 use crate::program;
 use crate::setup::{Cause, Failure};
-use crate::sys::kernel;
 use daemon::Daemon;
 use service::file::ServiceFile;
 use target::{Configured, advice};

@@ -10,14 +10,15 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ostrakon_sys::boot_mounts;
+use ostrakon_sys::root::Root;
+
 use super::service::unit_file::option_value;
 use super::target::Configured;
 use super::{Exit, daemon};
 use crate::machine::fnv1a;
 use crate::offline::mirror::Location;
 use crate::offline::witness;
-use crate::sys::boot_mounts;
-use crate::sys::root::Root;
 
 const RUNTIME_UNITS: &str = "/run/systemd/system";
 

@@ -3,10 +3,11 @@
 
 use std::path::Path;
 
+use ostrakon_sys::devices;
+use ostrakon_sys::leftovers::{Disks, NoStart};
+
 use super::Exit;
-use crate::leftovers::{Disks, NoStart};
 use crate::program::service::rescue_journal;
-use crate::sys::devices;
 
 /// Preserve an ext4 journal after a failed unmount or thaw.
 ///

@@ -8,6 +8,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ostrakon_core::store::{SeatHolder, SeatNumber};
+use ostrakon_sys::root::Root;
+use ostrakon_sys::runtime::{LastMount, RuntimeDir};
 
 use super::Exit;
 use super::exit::store_refusal;
@@ -20,9 +22,7 @@ use crate::offline::seats::{SeatOwner, Seats};
 use crate::offline::store::rewrite::Voters;
 use crate::offline::store::{Source, StoreError};
 use crate::offline::{Table, Volume};
-use crate::runtime::{LastMount, RuntimeDir};
 use crate::setup::{hold_port, late_write_time};
-use crate::sys::root::Root;
 
 /// Timeout of the connection that tests whether the leader is alive.
 const CONNECT_TIME: Duration = Duration::from_secs(1);

@@ -6,6 +6,7 @@ use std::path::Path;
 use ostrakon_core::Geometry;
 use ostrakon_core::format::VolumeFormat;
 use ostrakon_core::store::Layout;
+use ostrakon_sys::root::Root;
 
 use super::Exit;
 use super::exit::{refusal, store_refusal};
@@ -23,7 +24,6 @@ use crate::offline::upgrade::{Idle, Upgrade, upgrade};
 use crate::offline::{StoreHead, Volume, mirror};
 use crate::setup::late_write_time;
 use crate::stderr_log::log_error;
-use crate::sys::root::Root;
 
 /// Convert a volume to the current on-disk format.
 ///

@@ -4,8 +4,8 @@
 use std::error::Error;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use ostrakon_sys::problem::{Culprit, Problem};
 
-use crate::problem::{Culprit, Problem};
 use crate::untrusted::printable;
 
 /// Options whose whole value may be a secret, or a piece of one.

@@ -1,13 +1,15 @@
 //! Fixtures shared by the fence unit tests: a host to fence (the *victim*), and the configuration of the
 //! host that fences it.
 
+use std::fs::File;
+use std::os::fd::{AsFd, AsRawFd};
 use std::path::Path;
 use std::time::Duration;
 
 use ostrakon_core::{Ballot, BootId, FenceParam, HostId, LogEntry, Rid, Term, VolumeId};
+use ostrakon_sys::runtime::{MountLock, RuntimeDir};
 
 use super::{FenceAgent, FenceConfig};
-use crate::runtime::RuntimeDir;
 
 /// A victim with this address and published fence parameter, which is not validated.
 pub(super) fn victim(addr: &str, param: &str) -> LogEntry {
@@ -49,6 +51,13 @@ pub(super) fn config(agents: &[&str], runtime: &Path) -> FenceConfig {
         volume: VolumeId([1; 16]),
         runtime: RuntimeDir::at(runtime),
         on_deposed: None,
-        disks: crate::leftovers::Disks::All,
+        disks: ostrakon_sys::leftovers::Disks::All,
     }
+}
+
+/// Drops a node's lock, and waits until it is free. A child of another test has it until its `exec`.
+pub(super) fn release(lock: MountLock) {
+    let file = File::open(format!("/proc/self/fd/{}", lock.as_fd().as_raw_fd())).unwrap();
+    drop(lock);
+    file.lock_shared().unwrap();
 }

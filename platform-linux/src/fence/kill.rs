@@ -11,11 +11,10 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use ostrakon_core::{Rid, VolumeId};
+use ostrakon_sys::child::wait_for_end;
+use ostrakon_sys::runtime::{Found, Holder, RuntimeDir};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal};
-
-use crate::runtime::{Found, Holder, RuntimeDir};
-use crate::sys::child::wait_for_end;
 
 /// Poll interval for the victim's lock after its process has exited.
 const LOCK_INTERVAL: Duration = Duration::from_millis(1);

@@ -11,15 +11,15 @@ use std::time::{Duration, Instant};
 use ostrakon_core::bounds::{DEAD_AFTER_MIN, LEFT_OUT_MAX};
 use ostrakon_core::format::WriteNr;
 use ostrakon_core::{HostId, LogEntry};
+use ostrakon_sys::leftovers::{self, DueHook, Footprint, HookOwner, Occasion};
+use ostrakon_sys::runtime::Found;
+use ostrakon_sys::{bounded, inspect};
 
 use super::clients::{is_client, role_of};
 use super::{FenceAgent, FenceConfig};
 use crate::clock;
 use crate::disk::{self, Access};
-use crate::leftovers::{self, DueHook, Footprint, HookOwner, Occasion};
 use crate::offline::{Damage, Region, RegionState, Volume};
-use crate::runtime::Found;
-use crate::sys::{bounded, inspect};
 
 /// How often the device is checked for writes of the victim.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -207,7 +207,7 @@ fn read_writes(volume: &Volume, victim: &LogEntry) -> Result<Writes, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{config, victim};
+    use super::super::fixtures::{config, release, victim};
     use ostrakon_core::{BootId, Rid};
 
     use super::*;
@@ -265,7 +265,7 @@ mod tests {
         let mut victim = victim("10.0.0.7:9", "");
         let lock = config.runtime.lock(config.volume, victim.ballot.rid).unwrap();
         assert_eq!(classify(&config, &victim), VictimState::Alive);
-        lock.end();
+        release(lock);
         assert_eq!(classify(&config, &victim), VictimState::Dead);
         victim.ballot.rid = Rid::new(77).unwrap();
         (victim.host, victim.boot) = (config.own.host, config.own.boot);

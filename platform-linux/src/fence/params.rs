@@ -8,9 +8,9 @@ use std::fmt::Write;
 
 use ostrakon_core::bounds::FENCE_PARAM_BYTES;
 use ostrakon_core::{FenceParam, LogEntry, VolumeId};
+use ostrakon_sys::problem::Problem;
 
 use super::keys;
-use crate::problem::Problem;
 use crate::untrusted::printable;
 
 /// Keys and values for an agent.

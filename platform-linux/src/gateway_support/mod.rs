@@ -1,12 +1,10 @@
 //! What the etcd gateway, `ostrakon-etcd`, shares with this library apart from its options: logging, limits,
 //! local users, and the handling of files that exceed memory. Not for other programs.
 
-mod local_users;
 mod log;
 mod sorted;
 mod window;
 
-pub use self::local_users::{user_name, user_of_client};
 pub use self::log::{format_date, log, warn};
 pub use self::sorted::{Sorted, Sorter};
 pub use self::window::Window;

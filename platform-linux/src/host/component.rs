@@ -1,9 +1,8 @@
 //! Health data that a voter publishes in events, metrics and `status`: which components (*parts*) have
 //! failed, the state of replication, and the store's space usage.
 
+use ostrakon_sys::problem::Problem;
 use serde::{Deserialize, Serialize};
-
-use crate::problem::Problem;
 
 /// A component that a voter needs in order to serve.
 #[doc(alias = "component")]

@@ -22,6 +22,8 @@ use ostrakon_core::{
     Closed, ConnId, DiskRequest, Duration, Event, FenceOutcome, FenceRequest, Instant, Leadership, Memory,
     Mount, NetRequest, Platform, ProofOfDeath, Remains, Service, Silenced, Unmounted,
 };
+use ostrakon_sys::runtime::Note;
+use ostrakon_sys::{kernel, memory_lock};
 
 use super::cipher::with_fastest_cipher;
 use super::cpu_share::CpuShare;
@@ -41,8 +43,6 @@ use crate::disk::{BlockIo, Caching, Pool};
 use crate::fence::{Fencer, Trial};
 use crate::net::{Net, reporter};
 use crate::program::{Ending, ProcessSettings, Runner, StopKind};
-use crate::runtime::Note;
-use crate::sys::{kernel, memory_lock};
 use crate::{clock, entropy};
 
 /// Delay before a failed heartbeat is retried.

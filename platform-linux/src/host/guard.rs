@@ -17,11 +17,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ostrakon_core::{Duration, Instant};
+use ostrakon_sys::kernel;
 
 use super::watchdog::Watchdog;
 use crate::clock;
 use crate::stderr_log;
-use crate::sys::kernel;
 
 /// Extra time for a round, because it may have begun just before the end of the lease.
 const ROUND_GRACE: Duration = Duration::from_millis(20);
@@ -239,10 +239,10 @@ mod tests {
     use std::sync::mpsc;
 
     use ostrakon_harness::cluster::TEST_TIMEOUT;
+    use ostrakon_sys::runtime::RuntimeDir;
 
     use super::*;
     use crate::host::watchdog::WatchdogError;
-    use crate::runtime::RuntimeDir;
 
     const W: Duration = Duration::from_millis(100);
 

@@ -3,13 +3,13 @@
 use std::io;
 
 use ostrakon_core::Config;
+use ostrakon_sys::runtime::MountLock;
 
 use super::{BootWait, Guard, HeapMemory, Heartbeat, HookCommands, Orders};
 use crate::disk::{DeviceFile, Hold};
 use crate::fence::FenceConfig;
 use crate::offline::Volume;
 use crate::program::ProgramOptions;
-use crate::runtime::MountLock;
 use crate::{entropy, machine};
 
 /// Options of a host.

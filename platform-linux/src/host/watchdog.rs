@@ -15,15 +15,15 @@ use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use ostrakon_core::{Duration, Instant};
+use ostrakon_sys::kernel;
+use ostrakon_sys::problem::Problem;
+use ostrakon_sys::root::Root;
+use ostrakon_sys::runtime::RuntimeDir;
 use rustix::fs::{FlockOperation, major, minor};
 use rustix::io::Errno;
 
 use super::keeper::Keeper;
 use crate::machine;
-use crate::problem::Problem;
-use crate::runtime::RuntimeDir;
-use crate::sys::kernel;
-use crate::sys::root::Root;
 
 /// Several feedings per timeout, so that some may be late.
 const FEEDINGS_PER_TIMEOUT: u64 = 4;

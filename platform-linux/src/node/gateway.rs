@@ -14,11 +14,11 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use ostrakon_sys::child::{describe, wait_for_end};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use crate::placement::{GatewayFault, GatewayHealth};
 use crate::stderr_log::log_error;
-use crate::sys::child::{describe, wait_for_end};
 
 /// The restart backoff in milliseconds. The gateway itself sleeps, because the thread that restarts it
 /// also handles signals and must not block.

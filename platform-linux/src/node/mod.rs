@@ -22,6 +22,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ostrakon_core::Unmounted;
+use ostrakon_sys::leftovers::{exempt_own_address, restore_link};
+use ostrakon_sys::runtime::RuntimeDir;
 use rustix::process::Resource;
 use signal_hook::iterator::Signals;
 
@@ -33,13 +35,10 @@ pub(crate) use signals::{NOT_CLEAN, catch_signals, explain_blocked_exit, handle_
 use crate::clock;
 use crate::fence::Victims;
 use crate::host::{Guard, MirrorHealthChannel, Notice, Order, Orders, Watchdog, WatchdogError};
-use crate::leftovers::exempt_own_address;
-use crate::leftovers::restore_link;
 use crate::placement::{GatewayHealth, HealthMonitor, Member, WriteTimes};
 use crate::program::Ending;
 use crate::report::notify::heartbeat_interval;
 use crate::report::{Metrics, Notify, Printer, Reporter};
-use crate::runtime::RuntimeDir;
 use crate::setup::{COPY_ADDR, Cause, Failure, Options, Setup, hold_port, hold_port_of};
 use crate::stderr_log::log_error;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ostrakon_core::{Duration, Event, FenceParam, LogEntry, Rid, Unmounted, VolumeId};
 use ostrakon_mirror::blocks::holder;
+use ostrakon_sys::runtime::RuntimeDir;
 
 use super::claim::claim;
 use super::mirror::mirror_options;
@@ -26,7 +27,6 @@ use crate::placement::{
     ApplicationServer, Board, Grower, HealthMonitor, Member, Network, NodeService, VoterExtension, WriteTimes,
 };
 use crate::report::{Notify, notify};
-use crate::runtime::RuntimeDir;
 use crate::setup::{Cause, Failure, ReplicatedVolume, leader};
 use crate::{clock, entropy};
 

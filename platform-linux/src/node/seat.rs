@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use ostrakon_core::Rid;
 use ostrakon_core::store::{SeatHolder, SeatNumber};
+use ostrakon_sys::runtime::{LastMount, RuntimeDir, SeatLock};
 
 use super::{Node, failed};
 use crate::clock;
@@ -16,7 +17,6 @@ use crate::offline::Volume;
 use crate::offline::exclusive::write_durably;
 use crate::offline::seats::{Seats, Signature};
 use crate::offline::store::{Source, StoreError};
-use crate::runtime::{LastMount, RuntimeDir, SeatLock};
 use crate::setup::{Cause, Failure};
 use crate::stderr_log::log_error;
 

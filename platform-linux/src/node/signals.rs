@@ -89,5 +89,5 @@ pub(crate) fn handle_signals(
 
 /// Whether SIGHUP is ignored, as under `nohup`. The process must then survive the closing of its terminal.
 pub(crate) fn ignores_hangups() -> std::io::Result<bool> {
-    crate::sys::processes::ignores_signal(SIGHUP)
+    ostrakon_sys::processes::ignores_signal(SIGHUP)
 }

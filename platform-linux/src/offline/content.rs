@@ -9,10 +9,10 @@ use std::time::Duration;
 use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::SUPER_COPIES;
+use ostrakon_sys::child;
 
 use super::{OfflineError, writes};
 use crate::disk::{AlignedBuffer, DeviceFile, IoError};
-use crate::sys::child;
 
 const WIPEFS_TIME: Duration = Duration::from_secs(5);
 

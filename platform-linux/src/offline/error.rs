@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::BlockError;
 use ostrakon_core::{DiskError, SuperError};
+use ostrakon_sys::problem::Problem;
 
 use super::first_layout;
 use rustix::io::Errno;
 
 use crate::disk::{IoError, OpenError, remedy};
-use crate::problem::Problem;
 use crate::untrusted::shell_word;
 
 /// Why a volume cannot be used. The text says what was found, what was expected and what to do.

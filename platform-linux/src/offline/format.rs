@@ -13,6 +13,8 @@ use ostrakon_core::format::VolumeFormat;
 use ostrakon_core::format::{Doorbell, SUPER_COPIES, encode_empty, encode_table_block, identify};
 use ostrakon_core::store::{Layout, NewStore, REQUEST_BYTES_LIMIT};
 use ostrakon_core::{BlockNo, Geometry, SuperBlock, Term, VolumeId};
+use ostrakon_sys::durable;
+use ostrakon_sys::problem::Problem;
 
 use super::allocation::{allocate, disable_copy_on_write};
 use super::error::is_foreign;
@@ -21,8 +23,6 @@ use super::volume::size_blocks;
 use super::{OfflineError, Table, Volume, checksum, content, writes};
 use crate::disk::{Access, AlignedBuffer, DeviceFile, Hold, IoError};
 use crate::entropy;
-use crate::problem::Problem;
-use crate::sys::durable;
 
 /// A client table up to this size suggests a firmware leader. It is the bare-metal image's capacity.
 const FIRMWARE_CLIENTS_MAX: u32 = 64;

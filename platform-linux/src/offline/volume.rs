@@ -13,11 +13,11 @@ use ostrakon_core::store::Layout;
 use ostrakon_core::superblock::SuperReader;
 use ostrakon_core::{BlockNo, DiskOutcome, DiskRequest, Geometry, IoId, SuperBlock, SuperError, SuperView};
 use ostrakon_mirror::blocks::{self, Identity, Label};
+use ostrakon_sys::runtime::RuntimeDir;
 
 use super::error::is_foreign;
 use super::{Damage, OfflineError, checksum, mirror, witness};
 use crate::disk::{Access, AlignedBuffer, DeviceFile, OpenError};
-use crate::runtime::RuntimeDir;
 
 /// The pause before rereading a block, so that a concurrent write can finish.
 const SETTLE_TIME: Duration = Duration::from_millis(5);

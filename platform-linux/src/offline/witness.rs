@@ -10,6 +10,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use ostrakon_core::format::SUPER_COPIES;
+use ostrakon_sys::problem::Problem;
+use ostrakon_sys::root::Root;
+use ostrakon_sys::runtime::RuntimeDir;
+use ostrakon_sys::{bounded, cached_path};
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 
@@ -17,10 +21,6 @@ use super::mirror::Location;
 use super::{OfflineError, Volume};
 use crate::disk::{Access, AlignedBuffer, DeviceFile, IoError, OpenError};
 use crate::machine::fnv1a;
-use crate::problem::Problem;
-use crate::runtime::RuntimeDir;
-use crate::sys::root::Root;
-use crate::sys::{bounded, cached_path};
 use crate::untrusted::shell_word;
 
 /// How long to wait for the witness if no replica can be read instead.

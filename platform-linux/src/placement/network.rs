@@ -12,6 +12,10 @@ use std::{io, thread};
 
 use ostrakon_core::platform::debounce::{LinkDebouncer, LinkHealth};
 use ostrakon_core::{Duration, Instant};
+use ostrakon_sys::address::HostAddress;
+use ostrakon_sys::echo::Echo;
+use ostrakon_sys::kernel;
+use ostrakon_sys::netlink::{self, Link};
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fd::OwnedFd;
 use rustix::net::RecvFlags;
@@ -19,10 +23,6 @@ use rustix::net::RecvFlags;
 use crate::clock;
 use crate::host::{Orders, Part};
 use crate::program::service::Address;
-use crate::sys::address::HostAddress;
-use crate::sys::echo::Echo;
-use crate::sys::kernel;
-use crate::sys::netlink::{self, Link};
 
 /// The sampling interval. Link and address changes wake the thread at once.
 const SAMPLE_INTERVAL: Timespec = Timespec {

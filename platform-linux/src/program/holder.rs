@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ostrakon_core::Instant;
+use ostrakon_sys::{kernel, processes};
 use rustix::process::{Pid, Signal, WaitOptions};
 
 use super::keeper;
@@ -25,7 +26,6 @@ use super::supervisor::pause_between_kills;
 use super::wire::{Ending, Report, RunDeadline, SupervisorCommand};
 use crate::clock;
 use crate::stderr_log::log_error;
-use crate::sys::{kernel, processes};
 
 /// How the program of a lock has ended.
 #[derive(Debug)]

@@ -5,13 +5,13 @@
 //! the job stops like a service.
 
 use ostrakon_core::{Duration, Instant};
+use ostrakon_sys::kernel;
+use ostrakon_sys::processes::{self, Process};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getpid, test_kill_process_group};
 
 use super::stop::{self, Stop, WaitNotice};
 use super::wire::{Ending, Report};
-use crate::sys::kernel;
-use crate::sys::processes::{self, Process};
 
 /// How long daemons may run on after the job's own processes.
 const DAEMON_TIME: Duration = Duration::from_secs(3);

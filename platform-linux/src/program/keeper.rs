@@ -11,9 +11,10 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
+use ostrakon_sys::kernel;
+
 use super::supervisor::{self, Mode};
 use super::wire::Report;
-use crate::sys::kernel;
 
 /// The internal first argument of the keeper. The descriptor of the command's socket and the program follow.
 pub(crate) const KEEPER_ARGUMENT: &str = "__keep";

@@ -10,7 +10,7 @@
 //!   processes in there and unmounts their filesystems, before the node sees the exit.
 //! - The supervisor enforces the program's deadline on its own, even if the node is frozen.
 //! - When the node dies, the kernel kills the supervisor.
-//! - The node's lock file names the supervisor ([`crate::runtime`]). A node counts as dead only when both
+//! - The node's lock file names the supervisor ([`ostrakon_sys::runtime`]). A node counts as dead only when both
 //!   are dead.
 //! - The program inherits no open file, so it does not hold the lock. Nor does it inherit ostrakon's own
 //!   environment variables.
@@ -48,9 +48,9 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
+use ostrakon_sys::leftovers::Disks;
 use rustix::fs::Access;
 
-use crate::leftovers::Disks;
 pub(crate) use holder::{Holder, HolderEnd, HolderSocket};
 pub(crate) use keeper::{KEEPER_ARGUMENT, LOCK_SUPERVISOR_ARGUMENT, run_keeper, run_lock_supervisor};
 pub(crate) use process::ProcessSettings;

@@ -15,6 +15,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ostrakon_core::{Ballot, Duration};
+use ostrakon_sys::devices::{self, Device};
+use ostrakon_sys::kernel;
+use ostrakon_sys::leftovers::{
+    self, AGENT_NOT_STOPPED, Addresses, AddressesBefore, DiskErrors, Footprint, MountTracking, NoStart,
+    Occasion, OpenDevice, notes,
+};
+use ostrakon_sys::mounted::shares;
+use ostrakon_sys::runtime::MountLock;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
@@ -24,16 +32,7 @@ use super::service::{Address, Renewal, User};
 use super::wire::{Condition, Ending, Report, SupervisorCommand};
 use super::{End, ProgramOptions, RunnerEvent, supervisor};
 use crate::clock;
-use crate::leftovers::NoStart;
-use crate::leftovers::{
-    self, AGENT_NOT_STOPPED, Addresses, AddressesBefore, DiskErrors, Footprint, MountTracking, Occasion,
-    OpenDevice, notes,
-};
-use crate::runtime::MountLock;
 use crate::stderr_log::log_error;
-use crate::sys::devices::{self, Device};
-use crate::sys::kernel;
-use crate::sys::mounted::shares;
 
 /// The interval of SIGCONT, which bounds how long SIGSTOP can halt a supervisor.
 const THAW_INTERVAL: Timespec = Timespec {

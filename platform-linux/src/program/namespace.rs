@@ -9,15 +9,14 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use ostrakon_sys::devices::Device;
+use ostrakon_sys::mount_table::{MountTable, MountWatch};
+use ostrakon_sys::mounted::{Mounted, mounted_anywhere, on_disk, shares};
+use ostrakon_sys::{inspect, kernel};
 use rustix::fs::{major, minor};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags};
 use rustix::thread::{CapabilitySet, CapabilitySets, UnshareFlags};
-
-use crate::sys::devices::Device;
-use crate::sys::mount_table::{MountTable, MountWatch};
-use crate::sys::mounted::{Mounted, mounted_anywhere, on_disk, shares};
-use crate::sys::{inspect, kernel};
 
 /// Devices in `/dev` that a program without block devices can still open. `/dev/pts` is also
 /// allowed.

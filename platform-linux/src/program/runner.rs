@@ -12,6 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 
 use ostrakon_core::{Ballot, Duration, Instant};
+use ostrakon_sys::leftovers::DiskErrors;
+use ostrakon_sys::runtime::MountLock;
 use rustix::net::SendFlags;
 
 use super::monitor::RunMonitor;
@@ -20,8 +22,6 @@ use super::wire::{Condition, Ending, RunDeadline, SupervisorCommand};
 use super::{
     OnExit, ProcessSettings, ProgramOptions, SUPERVISOR_ARGUMENT, StopKind, WITH_BLOCK_DEVICES, process,
 };
-use crate::leftovers::DiskErrors;
-use crate::runtime::MountLock;
 
 /// A process that still exists this long after its kill counts as stuck in the kernel.
 const STUCK_TIME: Duration = Duration::from_secs(5);
@@ -434,7 +434,7 @@ impl Runner {
             .arg(signal.to_string())
             .args(program)
             .env_clear()
-            .envs(crate::sys::environment::inherited_environment())
+            .envs(ostrakon_sys::environment::inherited_environment())
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .envs(self.options.service.variable())
             .envs(
@@ -502,10 +502,10 @@ pub(super) fn send_command(socket: &UnixStream, order: SupervisorCommand) {
 mod tests {
     use ostrakon_core::bounds::DEPOSED_TIME;
     use ostrakon_core::{Rid, Term, VolumeId};
+    use ostrakon_sys::runtime::RuntimeDir;
 
     use super::*;
     use crate::program::service::{Health, Service};
-    use crate::runtime::RuntimeDir;
 
     const CLEANUP_TIME: Duration = Duration::from_secs(10);
 
@@ -529,7 +529,7 @@ mod tests {
             block_devices: true,
             read_only_shares: crate::program::ReadOnlyShares::None,
             namespaces: true,
-            disks: crate::leftovers::Disks::All,
+            disks: ostrakon_sys::leftovers::Disks::All,
         };
         let lock = Arc::new(lock.unwrap());
         Runner::new(

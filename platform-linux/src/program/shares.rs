@@ -8,11 +8,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
+use ostrakon_sys::mount_table::{Mount, MountTable, MountWatch};
+use ostrakon_sys::{kernel, mounted};
 
 use crate::stderr_log::log_error;
-use crate::sys::kernel;
-use crate::sys::mount_table::{Mount, MountTable, MountWatch};
-use crate::sys::mounted;
 
 /// Which of the host's shares a program sees as read-only.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]

@@ -4,11 +4,11 @@
 use std::fmt;
 use std::str::FromStr;
 
+use ostrakon_sys::kernel;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
 use super::StopSignal;
-use crate::sys::kernel;
 
 /// Names that signal-hook lacks.
 const RARE: [(&str, i32); 4] = [

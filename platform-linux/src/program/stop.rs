@@ -11,14 +11,14 @@ use std::os::fd::OwnedFd;
 use std::thread;
 
 use ostrakon_core::{Duration, Instant};
+use ostrakon_sys::pipes::{self, PipeEnd, PipeId};
+use ostrakon_sys::processes::{self, Process, ProcessId};
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
 
 use super::wire::Report;
 use crate::clock;
-use crate::sys::pipes::{self, PipeEnd, PipeId};
-use crate::sys::processes::{self, Process, ProcessId};
 
 /// How often the remaining processes are listed. The kernel reports neither an adoption nor a new session.
 pub(super) const SCAN_INTERVAL: Duration = Duration::from_millis(50);

@@ -23,6 +23,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ostrakon_core::{Duration, Instant};
+use ostrakon_sys::leftovers::claims::{BUSY_INTERVAL, BUSY_TIME};
+use ostrakon_sys::{kernel, leftovers, memory_lock, mounted, processes, runtime};
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;
@@ -37,11 +39,8 @@ use super::shares::{ReadOnlyShares, ShareGuard};
 use super::stop::{self, SCAN_INTERVAL, Stop, WaitNotice};
 use super::wire::{Ending, Lines, Report, RunDeadline, SupervisorCommand};
 use super::{ProcessSettings, service};
-use crate::leftovers;
-use crate::leftovers::claims::{BUSY_INTERVAL, BUSY_TIME};
+use crate::clock;
 use crate::stderr_log::log_error;
-use crate::sys::{kernel, memory_lock, mounted, processes};
-use crate::{clock, runtime};
 
 /// Exit code of the supervisor: the program ended in time.
 pub(super) const IN_TIME: u8 = 0;

@@ -7,9 +7,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use ostrakon_core::{Duration, Instant};
+use ostrakon_sys::devices::{Device, number};
 
 use super::service::StampOutcome;
-use crate::sys::devices::{Device, number};
 
 /// A message from the node to the supervisor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -7,16 +7,16 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Instant;
 
 use ostrakon_core::{Duration, LogEntry};
+use ostrakon_sys::leftovers::Disks;
+use ostrakon_sys::problem::Problem;
 
 use super::rules::WATCHDOG_OR_AGENT;
 use super::{Cause, Failure, Findings, Hazard, Options, Setup, TestDeviceOptions, Topic, advice};
 use crate::clock;
 use crate::disk::{Access, DeviceFile, Disk, Hold, Stack};
 use crate::host::Notice;
-use crate::leftovers::Disks;
 use crate::offline::store::StoreError;
 use crate::offline::{OfflineError, Region, StoreHead, Volume};
-use crate::problem::Problem;
 
 /// The limit for opening the volume, in I/O timeouts. Opening reads a few blocks, some of them twice.
 const OPEN_TIMEOUTS: u32 = 8;

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_sys::bounded;
+use ostrakon_sys::signature::{self, Signature};
 
 use super::{Findings, Options, Topic};
 use crate::clock;
 use crate::disk::{Access, AlignedBuffer, DeviceFile};
-use crate::sys::bounded;
-use crate::sys::signature::{self, Signature};
 
 /// Enough to include the btrfs superblock, which is at 64 KiB.
 const HEAD_BLOCKS: u64 = 17;

@@ -5,6 +5,8 @@ use std::cell::LazyCell;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 
+use ostrakon_sys::problem::Problem;
+
 use super::finding::TopicFindings;
 use super::gateway_clients::{GatewayClients, is_auth_enabled};
 use super::{Cause, Findings, Level, Options, Topic, dry_run};
@@ -12,7 +14,6 @@ use crate::disk::Access;
 use crate::offline::StoreHead;
 use crate::offline::store::limit::Limit;
 use crate::placement::roster::{AdminClient, ClientAccess, Role, Roster, Voter};
-use crate::problem::Problem;
 
 /// The facts about the gateway that `cli` has collected.
 pub(crate) struct GatewaySetup {

@@ -8,10 +8,10 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
+use ostrakon_sys::root::Root;
 
 use super::Options;
 use crate::disk::{Disk, Stack};
-use crate::sys::root::Root;
 
 /// The filesystems that only one machine can mount. Any other may be shared. GlusterFS and CephFS add a
 /// subtype to `fuse`.

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::other;
+use ostrakon_sys::bounded;
+use ostrakon_sys::problem::Problem;
 
 use super::dry_run::may_write;
 use super::finding::TopicFindings;
@@ -24,8 +26,6 @@ use crate::offline::Volume;
 use crate::offline::mirror::{ERASE_REPLICA, Location, assume_undo_dir};
 use crate::offline::witness::{self, open};
 use crate::placement::roster::{AdminClient, Roster};
-use crate::problem::Problem;
-use crate::sys::bounded;
 
 /// A voter that can read its replica waits only this long for the witness.
 const WITNESS_TIME: Duration = Duration::from_secs(1);

@@ -4,14 +4,15 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use ostrakon_sys::address::HostAddress;
+use ostrakon_sys::echo::Echo;
+use ostrakon_sys::netlink::Link;
+
 use super::{Cause, Findings, Options, Topic};
 use crate::host::Part;
 use crate::offline::Volume;
 use crate::placement::roster::{AdminClient, NoReplyReason, Roster, rival, sends_challenge};
 use crate::placement::{CloneRecord, StateDir};
-use crate::sys::address::HostAddress;
-use crate::sys::echo::Echo;
-use crate::sys::netlink::Link;
 
 const PINGS: u32 = 10;
 const PING_PAUSE: Duration = Duration::from_millis(150);

@@ -9,17 +9,17 @@ use ostrakon_core::bounds::DEAD_AFTER_MIN;
 use ostrakon_core::store::{SeatHolder, SeatNumber};
 use ostrakon_core::{Config, Duration, FenceParam, Rid, VoterConfig};
 use ostrakon_mirror::UndoPolicy;
+use ostrakon_sys::leftovers::Disks;
+use ostrakon_sys::root::Root;
+use ostrakon_sys::runtime::RuntimeDir;
 
 use super::{Hazard, unit};
 use crate::fence::coverage::Silencing;
 use crate::fence::{self, FenceAgent, Volatile};
 use crate::host::HookCommands;
-use crate::leftovers::Disks;
 use crate::placement::Policy;
 use crate::program::service::{Filesystem, Launch, Service};
 use crate::program::{OnExit, ProcessSettings};
-use crate::runtime::RuntimeDir;
-use crate::sys::root::Root;
 use crate::{clock, machine, offline};
 
 /// The options of a mount. `ostrakon mount --help` explains them.

@@ -5,9 +5,10 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 
+use ostrakon_sys::problem::Problem;
+
 use super::{Cause, Failure};
 use crate::net::port;
-use crate::problem::Problem;
 
 /// Binds the port before this host is elected, so that no other program can take it, and a wrong address
 /// shows at startup and not during a failover.

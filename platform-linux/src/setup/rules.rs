@@ -5,11 +5,11 @@ use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
 
 use ostrakon_core::Duration;
+use ostrakon_sys::leftovers::Disks;
+use ostrakon_sys::problem::Culprit;
 
 use super::{Cause, Findings, Options, ServiceOptions, Topic, commands};
 use crate::clock;
-use crate::leftovers::Disks;
-use crate::problem::Culprit;
 use crate::program::service::{Address, Launch, Ready, Service};
 
 /// The shortest share of --fence-timeout-ms that an agent may have.

@@ -1,6 +1,6 @@
 //! Asks systemd what can start a unit.
 
-use crate::sys::root::{CommandOutput, Root};
+use ostrakon_sys::root::{CommandOutput, Root};
 
 /// The properties that list the units which can start a unit.
 pub(super) const STARTERS: [&str; 7] = [

@@ -18,7 +18,7 @@ fn ballot() -> Ballot {
 }
 
 fn fence(board: &mut impl Board, fence_param: FenceParam) -> FenceOutcome {
-    let victim = format::LogEntry {
+    let victim = ostrakon_core::LogEntry {
         ballot: ballot(),
         host: HostId(0),
         boot: BootId([0; _]),

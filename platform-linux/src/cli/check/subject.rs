@@ -9,14 +9,15 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use ostrakon_sys::problem::Problem;
+use ostrakon_sys::root::Root;
+
 use crate::cli::daemon::{Daemon, subject_first};
 use crate::cli::etcd;
 use crate::cli::service::environment_file::{EnvironmentFile, SkippedLine};
 use crate::cli::service::file::{self, CONFIG_DIR, ServiceFile};
 use crate::cli::service::unit_file::{ARGUMENTS, UnitFile};
-use crate::problem::Problem;
 use crate::setup::{Cause, Failure, OwnUnit, UnitProblem};
-use crate::sys::root::Root;
 
 /// `systemctl enable` links the packaged units here.
 const ENABLED_UNITS: &str = "/etc/systemd/system/multi-user.target.wants";

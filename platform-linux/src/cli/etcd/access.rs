@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use ostrakon_sys::problem::Problem;
 use serde::{Deserialize, Serialize};
 
 use super::gateway::{Settings, TlsVersion, Url};
 use crate::machine;
 use crate::placement::GatewayReport;
 use crate::placement::roster::{ClientAccess, Fingerprint, Issuer, NameKind, TlsAccess, name_covers};
-use crate::problem::Problem;
 use crate::setup::GatewayFiles;
 
 /// These bound the size of a voter's report.

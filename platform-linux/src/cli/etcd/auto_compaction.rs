@@ -3,7 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::problem::Problem;
+use ostrakon_sys::problem::Problem;
+
 use crate::untrusted::printable;
 
 const HOUR: Duration = Duration::from_secs(3600);

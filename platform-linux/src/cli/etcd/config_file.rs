@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::path::Path;
 
+use ostrakon_sys::text_file::{CODE_FENCE, UNUSUAL_SPACE, is_unusual_space};
 use yaml_rust2::parser::{Event, Parser};
 use yaml_rust2::scanner::TScalarStyle;
 
 use super::gateway::{decode_text, read_bytes};
-use crate::text_file::{CODE_FENCE, UNUSUAL_SPACE, is_unusual_space};
 use crate::untrusted::printable;
 
 const CLIENT_SECURITY: &str = "client-transport-security";

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use clap::FromArgMatches;
 use ostrakon_core::store::{Layout, SeatNumber};
+use ostrakon_sys::text_file;
 
 pub use super::access::{Certificates, fingerprint, report_line};
 pub use super::admission::Audience;
@@ -23,8 +24,8 @@ use crate::cli::{self, Cli, Command, Exit, kv};
 use crate::gateway_support::warn;
 use crate::offline::mirror::select_temp_dir;
 pub use crate::placement::roster::{Fingerprint, Issuer, hand_over};
-pub use crate::problem::Problem;
-use crate::{machine, node, text_file};
+use crate::{machine, node};
+pub use ostrakon_sys::problem::Problem;
 
 /// Size limit for certificate and configuration files.
 const TEXT_BYTES_MAX: u64 = 4 << 20;
@@ -117,7 +118,7 @@ fn prepare_serve_job() -> Result<Job, Exit> {
     }
 
     node::raise_file_limit();
-    crate::sys::kernel::keep_freed_memory(SPARE_HEAP_BYTES);
+    ostrakon_sys::kernel::keep_freed_memory(SPARE_HEAP_BYTES);
     // Drop the OOM protection inherited from the voter's unit: the gateway should be killed first.
     let _ = std::fs::write("/proc/self/oom_score_adj", "0");
 

@@ -25,6 +25,8 @@ use std::process::{Command, ExitCode, Stdio};
 
 pub(super) use args::{Args, Source, explain};
 use clap::{Args as _, FromArgMatches};
+use ostrakon_sys::child::describe;
+use ostrakon_sys::problem::Problem;
 pub(super) use sources::{
     gateway_options, is_gateway_option, is_switch, mentions_restriction, option_name, takes_one_value,
 };
@@ -34,9 +36,7 @@ use super::{Exit, mount, usage_error};
 use crate::disk::Access;
 use crate::gateway_support;
 use crate::node::{self, GatewayProcess, GatewayStartError};
-use crate::problem::Problem;
 use crate::setup::{Failure, GatewayFiles, Options, Setup};
-use crate::sys::child::describe;
 
 const GATEWAY_PROGRAM: &str = "ostrakon-etcd";
 

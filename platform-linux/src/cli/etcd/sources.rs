@@ -11,11 +11,11 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use clap::{Arg, Args, Command};
+use ostrakon_sys::problem::Problem;
 
 use super::args::{Settings, parse_switch};
 use super::config_file;
 use super::ignored::{self, Form};
-use crate::problem::Problem;
 use crate::untrusted::printable;
 
 const CONFIG_FILE: &str = "config-file";

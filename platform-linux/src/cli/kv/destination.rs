@@ -8,11 +8,11 @@ use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ostrakon_sys::durable::sync_with_name;
 use tempfile::NamedTempFile;
 
 use crate::offline::mirror::Content;
 use crate::offline::witness;
-use crate::sys::durable::sync_with_name;
 
 /// Canonicalizes the path with a timeout, because the device may be a hung witness. After a timeout, the
 /// caller still recognizes a volume by its content.

@@ -11,6 +11,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ostrakon_core::{Duration, Instant};
+use ostrakon_sys::{kernel, memory_lock};
 use signal_hook::consts::{SIGTSTP, SIGTTIN, SIGTTOU};
 
 use super::session::{CommandError, Session, Volume};
@@ -20,7 +21,6 @@ use crate::clock;
 use crate::kv::{Connection, Error, LeaseId, Lock, Op, Request, Tenure};
 use crate::program::{Ending, Holder, HolderEnd, HolderSocket};
 use crate::stderr_log::log_error;
-use crate::sys::{kernel, memory_lock};
 use crate::untrusted::printable;
 
 /// Confirmations per safe time (the validity of one confirmation). The interval is capped at `PAUSE_MAX`.

@@ -1,6 +1,8 @@
 //! The `--offline` option of `kv get`, `usage`, `export` and `import`. These commands then send their usual
 //! requests to a store that runs in this process, and uses the device directly.
 
+use ostrakon_sys::root::Root;
+
 use super::print::{Style, Summary};
 use super::session::{CommandError, Target, Volume, partial_keys_for, require_served};
 use crate::cli::mount_args::milliseconds;
@@ -11,7 +13,6 @@ use crate::offline::store::rewrite::Voters;
 use crate::offline::store::served;
 use crate::setup::late_write_time;
 use crate::stderr_log::log_error;
-use crate::sys::root::Root;
 
 // The option of the commands that only read.
 #[derive(clap::Args, Debug)]

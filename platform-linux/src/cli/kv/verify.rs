@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 
 use ostrakon_mirror::rules::Standing;
+use ostrakon_sys::root::Root;
 use serde_json::json;
 
 use super::progress;
@@ -25,7 +26,6 @@ use crate::offline::store::online::{self, Verified};
 use crate::offline::store::rewrite::{Repaired, Reported, Unreadable, Voters};
 use crate::offline::store::{Draft, Flaw, FlawKind, Loss, Source, StoreError, Survey, rewrite};
 use crate::setup::late_write_time;
-use crate::sys::root::Root;
 use crate::untrusted::printable_json;
 
 // The arguments of the commands that need no leader.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::str::Chars;
 
-use crate::problem::Problem;
+use ostrakon_sys::problem::Problem;
 
 const LINE_ENDS: [char; 2] = ['\n', '\r'];
 const WHITESPACE: [char; 4] = [' ', '\t', '\n', '\r'];

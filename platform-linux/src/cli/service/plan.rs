@@ -2,10 +2,10 @@
 //! fence it. This module only formats text.
 
 use humantime::format_duration;
+use ostrakon_sys::leftovers::Disks;
 
 use crate::clock;
 use crate::fence::coverage::Silencing;
-use crate::leftovers::Disks;
 use crate::placement::Policy;
 use crate::program::service::{Health, Launch, Ready};
 use crate::program::{OnExit, ProcessSettings, ProgramOptions};

@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use ostrakon_sys::runtime;
+
 use crate::cli::Exit;
 use crate::cli::service::file::ServiceFile;
 use crate::cli::service::unit_file::UnitFile;
 use crate::offline::mirror::assume_undo_dir;
-use crate::runtime;
 
 /// What a `NAME|DEVICE` argument stands for. A device has neither file.
 #[derive(Debug)]

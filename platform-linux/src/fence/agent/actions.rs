@@ -6,6 +6,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use ostrakon_core::{LogEntry, VolumeId};
+use ostrakon_sys::child::Output;
 
 use super::kind::AgentKind;
 use super::parameters::delay_of;
@@ -14,7 +15,6 @@ use crate::fence::attempt::Attempt;
 use crate::fence::keys;
 use crate::fence::params::{Pairs, add_plug, agent_input, pair_of, script_environment};
 use crate::fence::secrets::Secrets;
-use crate::sys::child::Output;
 
 /// Exit code of the action `status` for a host that is off.
 const OFF: i32 = 2;

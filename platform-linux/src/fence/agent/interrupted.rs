@@ -11,8 +11,9 @@ use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use ostrakon_sys::child::Output;
+
 use super::AgentError;
-use crate::sys::child::Output;
 
 /// Assumed duration of an agent whose metadata gives none. It is long, as the agent may wrap `fence_sbd`.
 const DEFAULT_DURATION: Duration = Duration::from_secs(180);

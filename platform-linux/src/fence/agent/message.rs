@@ -1,7 +1,8 @@
 //! Turns a fence agent's error output into one line for the log and for `status`.
 
+use ostrakon_sys::child::Output;
+
 use crate::fence::secrets::Secrets;
-use crate::sys::child::Output;
 use crate::untrusted::{printable, shorten};
 
 /// How much of the end of the output is shown.

@@ -19,14 +19,14 @@ use std::sync::{Arc, OnceLock, RwLock};
 use std::time::Duration;
 use std::{fmt, fs};
 
+use ostrakon_sys::child::{self, Output};
+use ostrakon_sys::kernel;
+use ostrakon_sys::problem::Problem;
 use rustix::fs::Access;
 
 use super::attempt::Attempt;
 use super::params::{Pairs, pair_for_all};
 use super::secrets::{Secrets, refuse_secrets};
-use crate::problem::Problem;
-use crate::sys::child::{self, Output};
-use crate::sys::kernel;
 use interrupted::InterruptedAttempts;
 use kind::AgentKind;
 use metadata::Metadata;

@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
+use ostrakon_sys::problem::Problem;
+
 use super::kind::{self, AgentKind};
 use super::{FenceAgent, Input};
 use crate::fence::keys::{self, Target};
 use crate::fence::map::HostParams;
 use crate::fence::params::Pairs;
-use crate::problem::Problem;
 
 /// Seconds that `fence_sbd` waits with the usual multipath `msgwait`, which is not in its metadata.
 const SBD_SECONDS: u64 = 120;

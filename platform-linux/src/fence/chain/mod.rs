@@ -10,6 +10,7 @@ mod validate;
 use std::time::Duration;
 
 use ostrakon_core::{LogEntry, VolumeId};
+use ostrakon_sys::problem::Problem;
 
 use super::agent::AgentCall;
 use super::attempt::Attempt;
@@ -18,7 +19,6 @@ use super::local_victim::is_local_address;
 use super::map::{HostParams, Sections, line_to_add};
 use super::params::{Pairs, PublishedPlug, published};
 use super::{FenceAgent, FenceMap};
-use crate::problem::Problem;
 
 pub(crate) use status::{HostStatus, Slowness, host_at};
 

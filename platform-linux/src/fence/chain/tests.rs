@@ -7,12 +7,12 @@ use std::process::Command;
 use std::sync::{Arc, mpsc};
 
 use ostrakon_core::FenceRequest;
+use ostrakon_sys::child;
 
 use super::*;
 use crate::fence::fixtures::{config, victim};
 use crate::fence::trial::problem_in;
 use crate::fence::{FenceConfig, FenceReport, Fencer, Power};
-use crate::sys::child;
 
 const POWER: &str = r#"<action name="on" automatic="0"/><action name="off"/><action name="status"/>"#;
 const LONG: Duration = Duration::from_secs(60);

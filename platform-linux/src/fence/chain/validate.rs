@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use ostrakon_sys::problem::Problem;
+
 use super::{Chain, TIME_DEFAULT};
 use crate::fence::map::{Section, Sections};
 use crate::fence::{FenceAgent, FenceEffect, keys};
-use crate::problem::Problem;
 
 /// Something that may keep a fence from working.
 pub(crate) struct FenceWarning {

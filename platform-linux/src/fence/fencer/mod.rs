@@ -11,6 +11,8 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use ostrakon_core::{Ballot, FenceOutcome, FenceRequest, FenceStatus, LogEntry, VolumeId};
+use ostrakon_sys::leftovers::Disks;
+use ostrakon_sys::runtime::{Note, RuntimeDir};
 use rustix::io::Errno;
 
 use super::FenceAgent;
@@ -22,8 +24,6 @@ use super::local_victim::{self, VictimState};
 use super::map::FenceMap;
 use super::reservation::{PreemptOutcome, Reservation};
 use crate::disk::IoError;
-use crate::leftovers::Disks;
-use crate::runtime::{Note, RuntimeDir};
 use crate::stderr_log::log_error;
 
 /// How often a victim on this host is checked.

@@ -1,6 +1,6 @@
 use ostrakon_core::{BootId, Rid};
 
-use super::super::fixtures::{config, victim};
+use super::super::fixtures::{config, release, victim};
 use super::super::reservation::fake;
 use super::*;
 use crate::offline::format::{FormatOptions, format_with};
@@ -140,7 +140,7 @@ fn dead_local_process_is_fenced_by_waiting() {
     let config = config(&["touch asked"], folder.path());
     let rid = request().victim.ballot.rid;
     let lock = config.runtime.lock(config.volume, rid).unwrap();
-    lock.end();
+    release(lock);
     let begun = Instant::now();
     let report = fence(config, &request());
     assert_eq!(report.how, Some(How::DeadProcess));

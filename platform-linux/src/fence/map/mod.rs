@@ -32,13 +32,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use ostrakon_core::LogEntry;
+use ostrakon_sys::problem::Problem;
+use ostrakon_sys::text_file;
 
 use super::FenceAgent;
 use super::keys::{self, Target};
 use super::params::{Pairs, PublishedPlug, published};
 use super::secrets::Secrets;
-use crate::problem::Problem;
-use crate::text_file;
 use syntax::{HostKey, Parsed};
 
 pub(super) use syntax::HostSelector;

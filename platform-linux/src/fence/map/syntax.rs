@@ -6,11 +6,11 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use ostrakon_core::{LogEntry, Rid};
+use ostrakon_sys::problem::Problem;
+use ostrakon_sys::text_file::{LONE_CARRIAGE_RETURN, is_typographic_quote};
 
 use crate::fence::keys;
 use crate::fence::params::{Pairs, PublishedPlug, pair, pair_for_all, published};
-use crate::problem::Problem;
-use crate::text_file::{LONE_CARRIAGE_RETURN, is_typographic_quote};
 
 fn no_key() -> Problem {
     Problem::new(

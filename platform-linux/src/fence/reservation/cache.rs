@@ -15,12 +15,12 @@ use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ostrakon_sys::block_device::BlockDevice;
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::command::ModeSense;
 use super::path::CommandError;
 use crate::stderr_log::log_error;
-use crate::sys::block_device::BlockDevice;
 
 /// Whether a disk has a volatile write cache now. `None` if its answer does not say.
 pub(super) type CacheStatus = Result<Option<bool>, CommandError>;

@@ -11,15 +11,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ostrakon_core::VolumeId;
+use ostrakon_sys::devices::{self, Device};
+use ostrakon_sys::leftovers::{self, Disks, Footprint, Leftover, Occasion, OpenDevice, Units};
+use ostrakon_sys::problem::Problem;
+use ostrakon_sys::runtime::RuntimeDir;
 
 use super::key;
 use super::layout::{self, Layout};
 use super::unit::{Unit, not_reservable};
 use super::{paths_of, stall};
-use crate::leftovers::{self, Disks, Footprint, Leftover, Occasion, OpenDevice, Units};
-use crate::problem::Problem;
-use crate::runtime::RuntimeDir;
-use crate::sys::devices::{self, Device};
 
 /// The kind of note that records which volume a unit belongs to.
 const OWNER_NOTE: &str = "disk";

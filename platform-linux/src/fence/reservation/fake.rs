@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use ostrakon_core::LogEntry;
+use ostrakon_sys::block_device::BlockDevice;
+use ostrakon_sys::runtime::RuntimeDir;
 
 use super::command::{Capabilities, Held, ReserveOut, WRITE_EXCLUSIVE_REGISTRANTS_ONLY};
 use super::key::Key;
 use super::layout::{Layout, Protocol};
 use super::path::{CommandError, UnitPath};
 use super::{Covered, Reservation, Victims};
-use crate::runtime::RuntimeDir;
-use crate::sys::block_device::BlockDevice;
 
 /// A logical unit. Paths have numbers.
 #[derive(Clone, Debug, Default)]

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use crate::problem::Problem;
-use crate::sys::block_device::{BlockDevice, Sysfs};
-use crate::sys::devices::{self, Device};
-use crate::sys::inspect;
+use ostrakon_sys::block_device::{BlockDevice, Sysfs};
+use ostrakon_sys::devices::{self, Device};
+use ostrakon_sys::inspect;
+use ostrakon_sys::problem::Problem;
 
 /// The commands that a unit understands.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

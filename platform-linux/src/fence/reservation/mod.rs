@@ -49,6 +49,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use ostrakon_core::{FenceParam, HostId, LogEntry};
+use ostrakon_sys::runtime::RuntimeDir;
 
 pub(crate) use covered::Covered;
 use key::Key;
@@ -59,7 +60,6 @@ use unit::Unit;
 pub(crate) use victims::Victims;
 
 use super::{FenceConfig, published};
-use crate::runtime::RuntimeDir;
 use crate::untrusted::printable;
 
 /// How often a mount checks its registrations.

@@ -7,6 +7,8 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use ostrakon_sys::block_device::BlockDevice;
+use ostrakon_sys::devices;
 use rustix::fs::{Mode, OFlags};
 
 use super::cache::{self, WriteCache};
@@ -14,8 +16,6 @@ use super::command::{self, Capabilities, Held, ModeSense, ReserveIn, ReserveOut}
 use super::layout::Protocol;
 use super::nvme::Nvme;
 use super::passthrough;
-use crate::sys::block_device::BlockDevice;
-use crate::sys::devices;
 
 /// Size of the buffer for answers. It holds the keys of a thousand paths.
 const ANSWER_BYTES: u16 = 8 + 8 * 1024;

@@ -6,9 +6,10 @@
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
+use ostrakon_sys::runtime::RuntimeDir;
+
 use super::key;
 use super::path::CommandError;
-use crate::runtime::RuntimeDir;
 
 /// The marker of one logical unit: a symbolic link whose target is the name of the path.
 #[derive(Debug)]

@@ -10,11 +10,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use fastrand::Rng;
+use ostrakon_sys::runtime::RuntimeDir;
 use tempfile::TempDir;
 
 use super::fake::Disk;
 use super::{Key, PendingRegistration, Unit, Volatile};
-use crate::runtime::RuntimeDir;
 
 const HOSTS: usize = 3;
 const PATHS: [[u8; 2]; HOSTS] = [[10, 11], [20, 21], [30, 31]];

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use crate::problem::Problem;
-use crate::sys::block_device::BlockDevice;
+use ostrakon_sys::block_device::BlockDevice;
+use ostrakon_sys::problem::Problem;
 
 /// A Linux timer may fire late by one part in this many.
 const TIMER_ERROR_PARTS: u32 = 8;

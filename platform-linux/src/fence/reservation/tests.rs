@@ -6,15 +6,15 @@ use ostrakon_core::VolumeId;
 use ostrakon_harness::loop_device::LoopDevice;
 use ostrakon_harness::processes::run;
 use ostrakon_harness::skipped;
+use ostrakon_sys::block_device::BlockDevice;
+use ostrakon_sys::inspect::name;
+use ostrakon_sys::leftovers::Disks;
+use ostrakon_sys::runtime::RuntimeDir;
 
 use super::fake::{Disk, register, register_after};
 use super::*;
 use crate::disk::{Access, DeviceFile};
 use crate::fence::fixtures::victim;
-use crate::leftovers::Disks;
-use crate::runtime::RuntimeDir;
-use crate::sys::block_device::BlockDevice;
-use crate::sys::inspect::name;
 
 /// The paths of the first and of the second host.
 const PATHS: [[u8; 2]; 2] = [[10, 11], [20, 21]];

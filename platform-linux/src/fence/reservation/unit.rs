@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
+use ostrakon_sys::problem::Problem;
+
 use super::command::{Held, NO_SINGLE_HOLDER, ReserveOut, WRITE_EXCLUSIVE_REGISTRANTS_ONLY};
 use super::key::Key;
 use super::path::{CommandError, UnitPath};
 use super::pending_registration::PendingRegistration;
 use super::{PreemptOutcome, Volatile};
-use crate::problem::Problem;
 use crate::stderr_log::log_error;
 
 /// A path with more references than this is skipped, which bounds the threads stuck on a hung path.

@@ -15,6 +15,8 @@ use mio::{Registry, Token};
 use ostrakon_core::bounds::TRANSFER_BLOCKS_MAX;
 use ostrakon_core::{BlockNo, DiskError, DiskOutcome, DiskRequest, Instant, IoId};
 use ostrakon_mirror::{Device, Mirror};
+use ostrakon_sys::file_id::identity;
+use ostrakon_sys::problem::Problem;
 use rustix::io::Errno;
 
 use super::Wake;
@@ -22,8 +24,6 @@ use crate::disk::{Access, BlockIo, DeviceFile, IoError, Outcome, Plain, Pool};
 use crate::host::store::DISK_REQUESTS_MAX;
 use crate::offline::mirror::extend_replica;
 use crate::offline::{OfflineError, Volume};
-use crate::problem::Problem;
-use crate::sys::file_id::identity;
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 use ostrakon_core::format::{Mark, SUPER_COPIES};
 use ostrakon_core::{Ballot, BlockNo, Instant, SuperBlock, VolumeId};
 use ostrakon_mirror::blocks::place;
+use ostrakon_sys::runtime::RuntimeDir;
 use rustix::io::Errno;
 
 use super::followed::Followed;
@@ -20,7 +21,6 @@ use crate::clock;
 use crate::disk::{Access, BlockIo, DeviceFile, IoError};
 use crate::offline::mirror::Rivalry;
 use crate::offline::{checksum, mirror, witness};
-use crate::runtime::RuntimeDir;
 use crate::stderr_log::log_error;
 
 /// Once one device has responded, how long to wait for the others. Later results serve the next read.

@@ -27,6 +27,7 @@ use mio::{Registry, Token};
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{DiskOutcome, DiskRequest, Instant, Memory, Mount, Service, store};
 use ostrakon_mirror::{Device, Mirror, Output, Settings};
+use ostrakon_sys::problem::Problem;
 
 pub(super) use finder::SuperblockFinder;
 
@@ -37,7 +38,6 @@ use self::link::Link;
 use self::undo::UndoDriver;
 use crate::disk::{Access, DeviceFile};
 use crate::offline::mirror::{UndoStorage, open_replica};
-use crate::problem::Problem;
 use crate::{clock, entropy};
 
 pub(super) type Wake = Arc<dyn Fn() + Send + Sync>;

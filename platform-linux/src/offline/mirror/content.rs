@@ -17,6 +17,8 @@ use ostrakon_core::store::SeatNumber;
 use ostrakon_core::{BlockNo, SuperBlock, VolumeId};
 use ostrakon_mirror::blocks::{CopyLabel, Identity, LABELS, Label, place};
 use ostrakon_mirror::rules::WitnessId;
+use ostrakon_sys::durable;
+use ostrakon_sys::problem::Problem;
 
 use super::erase::is_zero_around_labels;
 use super::{Location, MirrorError, Result, creation_error, device_error, identify, read};
@@ -24,9 +26,7 @@ use crate::disk::{Access, DeviceFile, DeviceKind, Hold, IoError, OpenError};
 use crate::offline::allocation::{allocate, disable_copy_on_write};
 use crate::offline::volume::size_blocks;
 use crate::offline::{OfflineError, checksum, content, writes};
-use crate::problem::Problem;
 use crate::stderr_log::log_error;
-use crate::sys::durable;
 
 /// The command in all advice to discard a replica. Unlike `blkdiscard -f`, it refuses a mounted device. It does not
 /// zero a file, so no message calls that erased.

@@ -12,13 +12,13 @@ use std::path::{Path, PathBuf};
 
 use ostrakon_core::BlockNo;
 use ostrakon_mirror::{ExportName, Verification};
+use ostrakon_sys::durable::sync_with_name;
 
 use super::{MirrorError, Result, UndoStorage};
 use crate::offline::archive::{Gaps, Leases, Users, Writer};
 use crate::offline::store::{Salvage, Source, StoreError, online};
 use crate::offline::{OfflineError, Volume};
 use crate::stderr_log::log_error;
-use crate::sys::durable::sync_with_name;
 
 const COMPLETE: &str = ".jsonl";
 const UNFINISHED: &str = ".part";

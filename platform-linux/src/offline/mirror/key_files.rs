@@ -7,14 +7,14 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ostrakon_sys::block_device::Encryption;
+use ostrakon_sys::bounded;
+use ostrakon_sys::runtime::RuntimeDir;
 use rustix::fs::Access;
 
 use super::Location;
 use super::undo_storage::assumed_undo_dir;
 use crate::machine;
-use crate::runtime::RuntimeDir;
-use crate::sys::block_device::Encryption;
-use crate::sys::bounded;
 
 /// The last resort, which is in memory.
 const SHARED_MEMORY: &str = "/dev/shm";

@@ -9,17 +9,17 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use ostrakon_core::VolumeId;
+use ostrakon_sys::block_device::{BlockDevice, Encryption, Sysfs};
+use ostrakon_sys::boot_mounts::{self, BootMount, Origin};
+use ostrakon_sys::mount_table::Mount;
+use ostrakon_sys::problem::Problem;
+use ostrakon_sys::root::Root;
+use ostrakon_sys::{devices, durable};
 use serde::{Deserialize, Serialize};
 
 use super::{MirrorError, Result};
 use crate::machine::{self, fnv1a};
 use crate::offline::allocation::{FREE_BYTES_MIN, STAT_BLOCK_BYTES};
-use crate::problem::Problem;
-use crate::sys::block_device::{BlockDevice, Encryption, Sysfs};
-use crate::sys::boot_mounts::{self, BootMount, Origin};
-use crate::sys::mount_table::Mount;
-use crate::sys::root::Root;
-use crate::sys::{devices, durable};
 
 const MEMORY_FILESYSTEMS: [&str; 4] = ["tmpfs", "ramfs", "rootfs", "devtmpfs"];
 

@@ -53,6 +53,7 @@ pub(crate) use make::{CreateOptions, convert, convert_devices, create, renew_wit
 use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_mirror::blocks::{Codec, CopyLabel, Identity, LABELS, Label, StatusRecord};
+use ostrakon_sys::problem::Problem;
 pub(crate) use promote::{Outcome, Promotion, promote, promote_stopped};
 pub(crate) use rekey::rekey;
 pub(crate) use rollback::remaining_blocks;
@@ -65,7 +66,6 @@ use super::format::FormatError;
 use super::store::StoreError;
 use super::{OfflineError, Volume, checksum, writes};
 use crate::disk::{AlignedBuffer, DeviceFile, IoError, OpenError};
-use crate::problem::Problem;
 
 /// Why a command has failed.
 #[derive(Debug)]

@@ -8,12 +8,12 @@ use std::io;
 use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_mirror::blocks::{CopyLabel, Identity, store};
+use ostrakon_sys::problem::Problem;
 
 use super::make::chunks;
 use super::{ERASE_REPLICA, Result, UndoStorage, device_error, write};
 use crate::disk::{AlignedBuffer, DeviceFile, SavedBlocks};
 use crate::offline::Volume;
-use crate::problem::Problem;
 
 /// What is left of the undo file, so that even a replica with a defective one can be salvaged.
 pub(crate) fn remaining_blocks(

@@ -9,11 +9,11 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::SeatNumber;
 use ostrakon_core::{BlockNo, Instant};
 use ostrakon_mirror::blocks::{Identity, UNDO_HEADER};
+use ostrakon_sys::problem::Problem;
 use rustix::io::Errno;
 
 use super::{Location, MirrorError, Result, codec, key_files};
 use crate::disk::{BlockIo, IoError, UndoFile};
-use crate::problem::Problem;
 
 static ASSUMED_DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
 

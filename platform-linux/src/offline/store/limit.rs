@@ -6,10 +6,10 @@ use ostrakon_core::store::{
     KEY_BYTES_MAX, LARGE_KEY_BYTES_MAX, LARGE_LIST_LENGTH_MAX, LARGE_REQUEST_BYTES_LIMIT, LIST_LENGTH_MAX,
     Layout, REQUEST_BYTES_LIMIT,
 };
+use ostrakon_sys::problem::Problem;
 
 use super::declaration::{FORMAT_AGAIN, may_be_declared};
 use super::growth_yield::as_chosen;
-use crate::problem::Problem;
 
 /// The remedy for what the formats before 3 cannot do.
 pub(crate) const UPGRADE: &str = "stop all nodes, and run `ostrakon upgrade`";

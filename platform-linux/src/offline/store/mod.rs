@@ -73,6 +73,7 @@ pub use head::StoreHead;
 pub(crate) use inspection::Inspection;
 pub(crate) use local_leader::LocalLeader;
 use ostrakon_core::BlockNo;
+use ostrakon_sys::problem::Problem;
 pub(crate) use salvage::Salvage;
 pub(crate) use source::Source;
 pub(crate) use survey::{Scope, Survey};
@@ -80,7 +81,6 @@ pub(crate) use survey::{Scope, Survey};
 use super::OfflineError;
 use super::change::ChangeError;
 use super::format::FormatError;
-use crate::problem::Problem;
 
 /// Why a store cannot be read or rewritten.
 #[derive(Debug)]

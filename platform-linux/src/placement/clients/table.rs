@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use crate::sys::address::{from_octets, octets};
-use crate::sys::tcp::Connection;
+use ostrakon_sys::address::{from_octets, octets};
+use ostrakon_sys::tcp::Connection;
 
 /// The most connections in a table.
 const SLOTS: u16 = 16_384;

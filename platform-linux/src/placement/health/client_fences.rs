@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use ostrakon_core::durable::FencedClient;
 use ostrakon_core::{Duration, FenceOutcome, FenceRequest, FenceStatus, Instant, LogEntry, Rid, VolumeId};
+use ostrakon_sys::leftovers::Disks;
+use ostrakon_sys::runtime::{Note, RuntimeDir};
 
 use super::boot_allowance::{BOOT_ALLOWANCE, BootAllowance};
 use super::fenced_hosts::FencedHosts;
@@ -16,11 +18,9 @@ use super::powered_off::PoweredOff;
 use crate::clock;
 use crate::fence::{ClientHosts, FenceAgent, FenceConfig, FenceMap, FenceReport, Fencer, client_as_victim};
 use crate::host::{HostEvent, Notice, Orders};
-use crate::leftovers::Disks;
 use crate::placement::background::Background;
 use crate::placement::self_check::truncate_reason;
 use crate::placement::{ApplicationServer, VoterMount};
-use crate::runtime::{Note, RuntimeDir};
 
 /// The pause after a client's fence has failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);

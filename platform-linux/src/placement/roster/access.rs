@@ -23,9 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
+use ostrakon_sys::problem::Problem;
 use serde::{Deserialize, Serialize};
-
-use crate::problem::Problem;
 
 /// A short hash. It detects configuration mistakes, and authenticates nothing.
 pub type Fingerprint = u32;

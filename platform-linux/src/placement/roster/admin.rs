@@ -8,6 +8,7 @@ use std::path::Path;
 
 use ostrakon_core::format::wire::Status;
 use ostrakon_core::{Duration, Event, Fault, Instant, Mount, NoService};
+use ostrakon_sys::problem::Problem;
 
 use super::admin_link::AdminLink;
 use super::{GrowthCommand, Roster};
@@ -17,7 +18,6 @@ use crate::host::{HeapMemory, HostEvent, LoopExtension, Orders, Steering};
 use crate::offline::{Table, Volume};
 use crate::placement::poller::{Poller, SLOW_LEADER_TIME};
 use crate::placement::{ClusterView, LeaderReply, MountId, Progress, StandbyCommand, Subject};
-use crate::problem::Problem;
 
 /// A leader that has not responded after this time counts as unresponsive.
 const ANSWER_TIME: Duration = Duration::from_millis(1_500);

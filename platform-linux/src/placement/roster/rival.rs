@@ -13,13 +13,13 @@ use std::time::Duration;
 use ostrakon_core::VolumeId;
 use ostrakon_core::format::Mark;
 use ostrakon_core::format::hello::CHALLENGE_BYTES;
+use ostrakon_sys::runtime::RuntimeDir;
 
 use super::{AdminClient, NoReplyReason};
 use crate::disk::Access;
 use crate::offline::seats::{SeatOwner, Seats};
 use crate::offline::{Region, Volume, witness};
 use crate::placement::StateDir;
-use crate::runtime::RuntimeDir;
 
 const CONNECT_TIME: Duration = Duration::from_millis(300);
 const CHALLENGE_TIME: Duration = Duration::from_millis(700);

@@ -8,14 +8,14 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use std::{fmt, io};
 
+use ostrakon_sys::address::{self, HostAddress};
+use ostrakon_sys::kernel;
+use ostrakon_sys::netlink::Link;
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::announce::announce;
 use crate::clock;
-use crate::sys::address::{self, HostAddress};
-use crate::sys::kernel;
-use crate::sys::netlink::Link;
 
 /// How long an address lasts without a renewal. The kernel counts whole seconds.
 const LIFETIME: Duration = Duration::from_secs(2);

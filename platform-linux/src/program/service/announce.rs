@@ -4,11 +4,10 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6};
 
+use ostrakon_sys::kernel;
+use ostrakon_sys::netlink::Link;
 use rustix::fd::OwnedFd;
 use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType, ipproto, sockopt};
-
-use crate::sys::kernel;
-use crate::sys::netlink::Link;
 
 /// The start of an ARP request for IPv4 on Ethernet (RFC 826).
 pub(super) const ARP_REQUEST: [u8; 8] = [0, 1, 8, 0, 6, 4, 0, 1];

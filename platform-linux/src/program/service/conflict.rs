@@ -8,14 +8,14 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use ostrakon_sys::kernel;
+use ostrakon_sys::netlink::Link;
 use rustix::fd::OwnedFd;
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 
 use super::Address;
 use super::announce::{ADVERTISEMENT, ARP_REQUEST, TARGET_OPTION, send_to_neighbours};
 use crate::stderr_log::log_error;
-use crate::sys::kernel;
-use crate::sys::netlink::Link;
 
 /// How long an answer is waited for.
 const ANSWER_TIME: Duration = Duration::from_millis(300);

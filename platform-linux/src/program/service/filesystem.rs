@@ -7,16 +7,15 @@ use std::path::Path;
 use std::str::FromStr;
 use std::{fmt, thread};
 
+use ostrakon_sys::leftovers::claims;
+use ostrakon_sys::mount_table::MountWatch;
+use ostrakon_sys::problem::Problem;
+use ostrakon_sys::{device_tag, devices, mounted};
 use rustix::event::Timespec;
 use serde::{Deserialize, Serialize};
 
 use super::journal::rescue_journal;
 use super::launch::helper_command;
-use crate::leftovers::claims;
-use crate::problem::Problem;
-use crate::sys::device_tag;
-use crate::sys::mount_table::MountWatch;
-use crate::sys::{devices, mounted};
 
 /// How often the mount points are polled, since the kernel does not report a rename.
 const POLL_INTERVAL: Timespec = Timespec {

@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{fs, io, thread};
 
+use ostrakon_sys::block_device::Sysfs;
+use ostrakon_sys::mount_table::{Mount, MountTable};
 use rustix::fs::StatVfsMountFlags;
 use rustix::io::Errno;
 
 use super::Filesystem;
-use crate::sys::block_device::Sysfs;
-use crate::sys::mount_table::{Mount, MountTable};
 
 /// A failure counts if it lasts this long. A `remount,ro` looks like a failure until it has ended.
 const REMOUNT_TIME: Duration = Duration::from_secs(3);

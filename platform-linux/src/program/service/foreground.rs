@@ -6,6 +6,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Child;
 use std::time::Duration;
 
+use ostrakon_sys::child::wait_for_end;
 use rustix::process::{
     Pid, PidfdFlags, Signal, getpid, getppid, kill_process, pidfd_open, pidfd_send_signal,
 };
@@ -18,7 +19,6 @@ use super::steward::report;
 use crate::clock;
 use crate::program::Ending;
 use crate::program::stop::{SCAN_INTERVAL, Stop, WaitNotice};
-use crate::sys::child::wait_for_end;
 
 /// How often signals are passed on to a process that is no child of the steward.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);

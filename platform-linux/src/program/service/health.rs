@@ -5,13 +5,14 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ostrakon_sys::child;
+
 use super::filesystem_errors::FilesystemErrors;
 use super::launch::{Action, success};
 use super::notify::NotifySocket;
 use super::steward::report;
 use super::{Service, User};
 use crate::program::wire::{Condition, Report};
-use crate::sys::child;
 
 /// Shortest pause between two checks of a service that starts. The pause grows with the wait.
 const STARTING_INTERVAL: Duration = Duration::from_millis(20);

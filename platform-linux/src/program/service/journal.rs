@@ -9,11 +9,11 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
+use ostrakon_sys::leftovers::claims::open;
 use rustix::fs::OFlags;
 
 use super::launch::helper_command;
 use crate::disk::AlignedBuffer;
-use crate::leftovers::claims::open;
 
 /// Bytes that may be on a device, and their offset.
 type Signature = (usize, &'static [u8]);

@@ -84,7 +84,7 @@ impl Launch {
             // The --on-deposed hook stops the unit again, and checks for leftovers.
             let mut systemctl = helper_command("systemctl");
             systemctl.args(verb).args(["--", unit]);
-            let _ = crate::sys::child::status(systemctl, REQUEST_TIME, || false);
+            let _ = ostrakon_sys::child::status(systemctl, REQUEST_TIME, || false);
         }
     }
 

@@ -6,12 +6,12 @@ use std::process::{Command, ExitStatus};
 use std::str::FromStr;
 use std::time::Duration;
 
+use ostrakon_sys::child;
+use ostrakon_sys::environment::inherited_environment;
 use roxmltree::{Document, Node};
 use serde::{Deserialize, Serialize};
 
 use super::launch::{Action, helper_command, success};
-use crate::sys::child;
-use crate::sys::environment::inherited_environment;
 
 /// The directory of OCF resource agents, unless `OCF_ROOT` names another.
 const OCF_ROOT: &str = "/usr/lib/ocf";

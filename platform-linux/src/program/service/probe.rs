@@ -5,12 +5,12 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use ostrakon_core::VolumeId;
+use ostrakon_sys::problem::Problem;
+use ostrakon_sys::runtime::{Note, RuntimeDir};
 
 use super::health::run_within;
 use super::launch::Action;
 use super::{Launch, Service, ocf};
-use crate::problem::Problem;
-use crate::runtime::{Note, RuntimeDir};
 
 impl Service {
     /// Asks an OCF agent whether its resource runs outside the namespaces.

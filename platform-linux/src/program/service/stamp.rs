@@ -15,14 +15,14 @@ use std::os::unix::net::UnixStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ostrakon_sys::block_device::Sysfs;
+use ostrakon_sys::devices;
 use rustix::fs::{FsWord, XattrFlags, fgetxattr, fsetxattr};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::Filesystem;
 use crate::stderr_log::log_error;
-use crate::sys::block_device::Sysfs;
-use crate::sys::devices;
 use crate::untrusted::shorten;
 
 /// Asks the steward to renew the stamp at once. A process without a handler ignores this signal.

@@ -15,6 +15,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
+use ostrakon_sys::kernel;
 use rustix::net::SendFlags;
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
 use signal_hook::iterator::Signals;
@@ -28,7 +29,6 @@ use super::notify::NotifySocket;
 use super::{Launch, Ready, Service, StampCheck, StampOutcome, User, conflict};
 use crate::program::ProcessSettings;
 use crate::program::wire::{Condition, Report};
-use crate::sys::kernel;
 
 /// Exit code if the service could not be started.
 const FAILED: u8 = 1;

@@ -5,13 +5,13 @@ use std::ffi::OsStr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use ostrakon_sys::problem::Problem;
+use ostrakon_sys::{child, kernel};
 use rustix::process::{Gid, Uid};
 use serde::{Deserialize, Serialize};
 
 use super::launch::helper_command;
-use crate::problem::Problem;
 use crate::program::ProcessSettings;
-use crate::sys::{child, kernel};
 
 /// How long a directory service may take to answer.
 const LOOKUP_TIME: Duration = Duration::from_secs(60);

@@ -3,11 +3,12 @@
 
 use std::path::Path;
 
+use ostrakon_sys::boot_mounts::{self, BootMount, NFS, Origin, is_share};
+use ostrakon_sys::root::CommandOutput;
+
 use crate::offline::mirror::Location;
 use crate::setup::finding::TopicFindings;
 use crate::setup::{Findings, Options, Topic};
-use crate::sys::boot_mounts::{self, BootMount, NFS, Origin, is_share};
-use crate::sys::root::CommandOutput;
 use crate::untrusted::shell_line;
 
 /// Retries must outlast a repair of the server.

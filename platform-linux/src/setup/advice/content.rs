@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use ostrakon_sys::block_device::BlockDevice;
+use ostrakon_sys::signature::{Ext4, Signature};
+
 use super::lvm;
 use super::multipath::{self, Queueing};
 use crate::setup::commands::{self, Call};
 use crate::setup::finding::TopicFindings;
 use crate::setup::{Findings, Hazard, Level, Options, Topic, disk_probe};
-use crate::sys::block_device::BlockDevice;
-use crate::sys::signature::{Ext4, Signature};
 use crate::untrusted::shell_line;
 
 const FSCK_TOOLS: [&str; 5] = ["e2fsck", "fsck", "fsck.ext2", "fsck.ext3", "fsck.ext4"];

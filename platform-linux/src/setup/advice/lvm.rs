@@ -4,10 +4,11 @@
 
 use std::collections::BTreeSet;
 
+use ostrakon_sys::block_device::BlockDevice;
+use ostrakon_sys::root::{CommandOutput, Root};
+
 use crate::setup::Hazard;
 use crate::setup::finding::TopicFindings;
-use crate::sys::block_device::BlockDevice;
-use crate::sys::root::{CommandOutput, Root};
 use crate::untrusted::shell_line;
 
 /// One row of `lvs` or `pvs`.

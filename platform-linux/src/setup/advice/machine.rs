@@ -5,14 +5,14 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use ostrakon_core::HostId;
+use ostrakon_sys::block_device::BlockDevice;
+use ostrakon_sys::inspect::name;
+use ostrakon_sys::root::Root;
+use ostrakon_sys::runtime::RuntimeDir;
 
 use crate::fence::{Chain, FenceAgent, longest_stall};
 use crate::machine::host_id_from;
-use crate::runtime::RuntimeDir;
 use crate::setup::{Findings, Hazard, Options, Setup, Topic};
-use crate::sys::block_device::BlockDevice;
-use crate::sys::inspect::name;
-use crate::sys::root::Root;
 
 /// The kernel's NFS client takes no port below this one.
 const SAFE_PORTS_END: u16 = 512;

@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use ostrakon_sys::block_device::BlockDevice;
+use ostrakon_sys::root::Root;
+
 use super::paths::{below, bottom_disks};
 use crate::setup::{Findings, Hazard, Options, Topic};
-use crate::sys::block_device::BlockDevice;
-use crate::sys::root::Root;
 
 /// The wildcards for a map's WWID, its queueing and its features.
 const QUEUEING_FORMAT: &str = "%w|%Q|%f";

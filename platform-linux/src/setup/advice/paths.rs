@@ -4,15 +4,16 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use ostrakon_sys::block_device::BlockDevice;
+use ostrakon_sys::inspect;
+use ostrakon_sys::leftovers::{self, Disks};
+use ostrakon_sys::root::Root;
+
 use crate::clock;
 use crate::disk::Stack;
 use crate::fence::{check_stall, lacks_keep_alive};
-use crate::leftovers::{self, Disks};
 use crate::setup::finding::TopicFindings;
 use crate::setup::{Findings, Hazard, Options, Topic, io_timeout};
-use crate::sys::block_device::BlockDevice;
-use crate::sys::inspect;
-use crate::sys::root::Root;
 use crate::untrusted::shell_line;
 
 const TIME_TO_WAIT: &str = "node.session.iscsi.DefaultTime2Wait";

@@ -1,10 +1,11 @@
 //! Checks the mounted network filesystems (*shares*), whose writes can delay or outlast a stop.
 
+use ostrakon_sys::{kernel, mounted};
+
 use crate::program::service::Launch;
 use crate::program::{ReadOnlyShares, namespace};
 use crate::setup::hazard::Deployment;
 use crate::setup::{Findings, Hazard, Options, Topic};
-use crate::sys::{kernel, mounted};
 
 /// The shares on which a write could land after a failover.
 fn unsafe_shares(options: &Options) -> ReadOnlyShares {

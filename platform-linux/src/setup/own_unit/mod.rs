@@ -20,6 +20,9 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use ostrakon_sys::problem::Problem;
+use ostrakon_sys::root::Root;
+
 use self::credentials::Credentials;
 pub(crate) use self::files::{FileUsage, NeededFile};
 use self::mounts::{Mounts, Visibility};
@@ -27,8 +30,6 @@ use self::properties::Properties;
 use super::finding::TopicFindings;
 use super::{Cause, Failure, Findings, Options, Setup, Topic};
 use crate::net::port;
-use crate::problem::Problem;
-use crate::sys::root::Root;
 
 /// With these settings the unit has another user or another root directory, which `check` cannot imitate.
 const UNPREDICTABLE: [&str; 4] = ["DynamicUser", "PrivateUsers", "RootDirectory", "RootImage"];

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use crate::sys::root::{CommandOutput, Root};
+use ostrakon_sys::root::{CommandOutput, Root};
 
 const QUERY: &str = "--property=LoadState,User,Group,SupplementaryGroups,DynamicUser,PrivateUsers,RootDirectory,\
                      RootImage,WorkingDirectory,CapabilityBoundingSet,PrivateTmp,PrivateDevices,ProtectSystem,\

@@ -187,7 +187,7 @@ fn watchdog_is_examined_without_opening_it() {
     host.expect(true, "good watchdog: ", WATCHED);
     let note = format!(
         ".{}",
-        crate::runtime::RuntimeDir::default_dir()
+        ostrakon_sys::runtime::RuntimeDir::default_dir()
             .watchdog_note_path(3)
             .display()
     );

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use ostrakon_core::{Duration, VolumeId};
+use ostrakon_sys::runtime::RuntimeDir;
 
 use super::*;
 use crate::host::HostEvent;
 use crate::offline::mirror::{CreateOptions, create};
 use crate::report::Narrator;
-use crate::runtime::RuntimeDir;
 
 const VIRTUAL_MACHINE: &str = "put proc/cpuinfo 'flags : hypervisor'";
 

@@ -1,7 +1,8 @@
 //! The machine, its port and its files.
 
+use ostrakon_sys::runtime::RuntimeDir;
+
 use super::*;
-use crate::runtime::RuntimeDir;
 
 const LEASE: &str = "--fence lease";
 

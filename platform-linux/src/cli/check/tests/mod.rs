@@ -10,15 +10,15 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use clap::Parser;
+use ostrakon_sys::root::Root;
+use ostrakon_sys::runtime::MountLock;
 
 use super::*;
 use crate::cli::run;
 use crate::disk::Access;
 use crate::offline::Volume;
 use crate::offline::format::{FormatOptions, format_with};
-use crate::runtime::MountLock;
 use crate::setup::Options;
-use crate::sys::root::Root;
 
 /// A voter with a service and a data disk. `@` stands for the directory.
 const HOOKS: &str = "--fence script:true --disk @/dev/sdb --on-elected true --on-deposed true";

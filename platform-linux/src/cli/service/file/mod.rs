@@ -11,15 +11,15 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use ostrakon_sys::device_tag;
+use ostrakon_sys::problem::{Culprit, Problem};
+use ostrakon_sys::runtime::RuntimeDir;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 use serde_json::json;
 
 use crate::cli::daemon::Daemon;
 use crate::cli::etcd;
-use crate::problem::{Culprit, Problem};
-use crate::runtime::RuntimeDir;
 use crate::stderr_log::log_error;
-use crate::sys::device_tag;
 use crate::untrusted::shell_word;
 use parser::parse;
 pub use parser::{ConfigKey, config_keys};

@@ -3,13 +3,13 @@
 
 use std::path::Path;
 
+use ostrakon_sys::text_file;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::{DEVICE, PROGRAM, Setting};
 use crate::cli::daemon::{Daemon, is_on_by_default, is_switch, run_options};
 use crate::cli::{etcd, time};
-use crate::text_file;
 use crate::untrusted::shell_line;
 
 /// The keys of the tables `[program]` and `[check]`. Each row has the table, the key and its option.

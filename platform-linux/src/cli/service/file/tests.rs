@@ -1,5 +1,6 @@
+use ostrakon_sys::problem::{Culprit, Problem};
+
 use super::*;
-use crate::problem::{Culprit, Problem};
 
 fn file(text: &str) -> Result<ServiceFile, String> {
     let path = PathBuf::from("pg.toml");

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use ostrakon_core::{Instant, LogEntry};
+use ostrakon_sys::runtime::{Found, RuntimeDir};
 
 use super::{Health, LeaderStatus};
 use crate::host::last_leader;
@@ -11,7 +12,6 @@ use crate::offline::Region;
 use crate::placement::roster::NoReplyReason;
 use crate::placement::{Activity, Blocker, ClusterView, LeaderReply, Subject};
 use crate::report::describe_boot_wait;
-use crate::runtime::{Found, RuntimeDir};
 use crate::untrusted::{printable, shell_word};
 use crate::{clock, entropy};
 
