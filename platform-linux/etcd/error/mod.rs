@@ -5,8 +5,8 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use ostrakon_core::store::{Failure, Layout};
-use ostrakon_linux::gateway_support::Limit;
 use ostrakon_linux::kv;
+use ostrakon_offline::store::limit::Limit;
 use tonic::{Code, Status};
 
 use crate::log::RateLimitedLog;

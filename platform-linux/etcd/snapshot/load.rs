@@ -8,7 +8,9 @@ use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 use ostrakon_core::store::LARGE_REQUEST_BYTES_LIMIT;
-use ostrakon_linux::gateway_support::{Sorted, Sorter, Users, Window};
+use ostrakon_offline::archive::Users;
+use ostrakon_offline::sorted::{Sorted, Sorter};
+use ostrakon_offline::window::Window;
 use prost::Message;
 use ring::digest::{Context, SHA256};
 

@@ -8,8 +8,10 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 
 use bytes::Bytes;
-use ostrakon_linux::gateway_support::{ENDED_LEASE_MS, Sorted, Sorter, Users, Window};
 use ostrakon_linux::kv::{self, Connection, Keys, LeaseId, Op, Part, Range, Request};
+use ostrakon_offline::archive::{ENDED_LEASE_MS, Users};
+use ostrakon_offline::sorted::{Sorted, Sorter};
+use ostrakon_offline::window::Window;
 use prost::Message;
 use ring::digest::{Context, SHA256};
 

@@ -16,7 +16,7 @@ use ostrakon_core::store::{KEY_BYTES_MAX, Layout};
 use ostrakon_linux::disk::Access;
 use ostrakon_linux::gateway_support::{log, warn};
 use ostrakon_linux::kv::{self, Connection};
-use ostrakon_linux::offline::{StoreHead, Volume};
+use ostrakon_offline::{StoreHead, Volume};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 

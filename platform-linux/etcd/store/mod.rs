@@ -32,11 +32,11 @@ use gets::Gets;
 pub(crate) use link::Link;
 use meters::{Meters, Proposal, Stopwatch};
 use ostrakon_core::store::{LANES_MAX, WIDE_LANES_MAX};
-use ostrakon_linux::gateway_support::Limit;
 use ostrakon_linux::kv::{
     self, Answer, Connection, Control, Entry, Extension, Failure, Keys, Op, Part, Range, Request,
     StoreStatus, Usage,
 };
+use ostrakon_offline::store::limit::Limit;
 pub(crate) use private::{MetadataStamp, PrivateValues, Slot};
 pub(crate) use reply::{EntrySink, OpResult, Reply};
 pub(crate) use span::{NO_END, Span, above_prefix};

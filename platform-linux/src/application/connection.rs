@@ -10,6 +10,8 @@ use std::thread::JoinHandle;
 use ostrakon_core::durable::{Client, Error, Spec};
 use ostrakon_core::server::stream::WithStreams;
 use ostrakon_core::{Duration, NoService, Rid};
+use ostrakon_offline::Volume;
+use ostrakon_offline::reserved::check_owner_as_client;
 use ostrakon_sys::bounded;
 use ostrakon_sys::root::Root;
 use ostrakon_sys::runtime::{MountLock, Note, RuntimeDir};
@@ -24,8 +26,6 @@ use crate::clock;
 use crate::disk::Access;
 use crate::fence::is_address_of_this_host;
 use crate::host::{Host, HostOptions, Order};
-use crate::offline::Volume;
-use crate::offline::reserved::check_owner_as_client;
 
 /// How long a closing connection tries to unmount cleanly. Failing that, the leader evicts it later.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -11,6 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_offline::superblock_of;
 use ostrakon_sys::block_device::BlockDevice;
 use ostrakon_sys::devices;
 use ostrakon_sys::file_id::identity;
@@ -18,7 +19,6 @@ use ostrakon_sys::file_id::identity;
 use super::CallError;
 use super::error::invalid;
 use crate::disk::{Access, AlignedBuffer, DeviceFile, DeviceKind, IoError, OpenError};
-use crate::offline::superblock_of;
 
 /// A longer transfer is split, which bounds each thread's buffer.
 const TRANSFER_BYTES_MAX: usize = 8 << 20;

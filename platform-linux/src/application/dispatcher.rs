@@ -14,11 +14,11 @@ use ostrakon_core::server::stream::WithStreams;
 use ostrakon_core::{
     BootId, Config, Duration, Event, Fault, HostId, Instant, Mount, NoService, Rid, VolumeId,
 };
+use ostrakon_offline::{Table, Volume};
 
 use super::{CallError, shutdown};
 use crate::disk::Access;
 use crate::host::{HeapMemory, HostEvent, LoopExtension, Order, Orders, Steering};
-use crate::offline::{Table, Volume};
 
 /// How often a client without a leader reads the client table. Most failovers end before the first read.
 const EVICTION_CHECK_INTERVAL: Duration = Duration::from_secs(2);

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use ostrakon_core::durable::Spec;
 use ostrakon_core::{Rid, VolumeId};
+use ostrakon_offline::Volume;
+use ostrakon_offline::reserved::application_label;
 use ostrakon_sys::bounded;
 
 use super::ended::{EndWatch, ended_clients};
 use super::{Connection, shutdown};
 use crate::disk::Access;
-use crate::offline::Volume;
-use crate::offline::reserved::application_label;
 use crate::stderr_log::log_error;
 
 /// The pause between two checks of this host's clients.

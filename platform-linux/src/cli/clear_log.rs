@@ -4,10 +4,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ostrakon_offline::log::{self, ClearError};
+
 use super::Exit;
 use super::exit::refusal;
 use super::show::print_line;
-use crate::offline::log::{self, ClearError};
 
 /// Clear an election log that is full of leaders with leases.
 ///

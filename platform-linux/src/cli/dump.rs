@@ -7,16 +7,16 @@ use clap::ValueEnum;
 use ostrakon_core::SuperBlock;
 use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::store::{HeadBlock, SeatNumber};
+use ostrakon_offline::first_layout::FenceRing;
+use ostrakon_offline::seats::Seats;
+use ostrakon_offline::store::{Source, StoreError};
+use ostrakon_offline::{
+    CopyState, OfflineError, Region, RegionState, StoreHead, Table, TableState, Volume, checksum,
+};
 use serde_json::{Map, Value, json};
 
 use super::{Exit, show};
 use crate::disk::{Access, AlignedBuffer, DeviceFile};
-use crate::offline::first_layout::FenceRing;
-use crate::offline::seats::Seats;
-use crate::offline::store::{Source, StoreError};
-use crate::offline::{
-    CopyState, OfflineError, Region, RegionState, StoreHead, Table, TableState, Volume, checksum,
-};
 use crate::untrusted::printable_json;
 
 /// Decode a volume's blocks and explain invalid ones.
@@ -51,7 +51,7 @@ enum Part {
 }
 
 pub(super) fn run(args: &Args) -> Exit {
-    if let Err(error) = crate::offline::witness::probe_if_known(&args.device) {
+    if let Err(error) = ostrakon_offline::witness::probe_if_known(&args.device) {
         return Exit::Failed.because(error);
     }
     if let Err(exit) = super::hung_devices::refuse(&args.device, super::hung_devices::DIAGNOSIS_TIMEOUT) {
@@ -63,7 +63,7 @@ pub(super) fn run(args: &Args) -> Exit {
         Err(error) => return Exit::Failed.because(error),
     };
     // A replica or witness keeps its superblocks after the mirror's labels, so reads must be remapped.
-    device.set_mirrored(crate::offline::mirror::identify(&device).map(|(identity, _)| identity.volume));
+    device.set_mirrored(ostrakon_offline::mirror::identify(&device).map(|(identity, _)| identity.volume));
 
     let wanted = |part| args.part.is_none_or(|only| only == part);
     let mut parts = Map::new();

@@ -5,9 +5,10 @@ use std::fmt::Display;
 use std::path::Path;
 use std::process::ExitCode;
 
-use crate::offline::change::ChangeError;
-use crate::offline::store::StoreError;
-use crate::offline::{OfflineError, writes};
+use ostrakon_offline::change::ChangeError;
+use ostrakon_offline::store::StoreError;
+use ostrakon_offline::{OfflineError, writes};
+
 use crate::setup::Cause;
 use crate::stderr_log::log_error;
 use crate::untrusted::shell_word;

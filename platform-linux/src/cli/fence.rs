@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use ostrakon_core::durable::{FencedClient, Label, Spec};
 use ostrakon_core::{FenceParam, FenceRequest, LogEntry, Rid};
+use ostrakon_offline::state::read_state;
+use ostrakon_offline::{Region, Table, Volume};
 use ostrakon_sys::runtime::{Found, RuntimeDir};
 
 use super::show::print_line;
@@ -19,8 +21,6 @@ use crate::application::Connection;
 use crate::disk::Access;
 use crate::fence::{Chain, FenceAgent, FenceConfig, FenceMap, Fencer, How, client_as_victim, host_at};
 use crate::machine;
-use crate::offline::state::read_state;
-use crate::offline::{Region, Table, Volume};
 use crate::stderr_log::log_error;
 
 /// How long the confirmation of a client's fence waits for a leader.

@@ -7,15 +7,15 @@ use std::path::PathBuf;
 use ostrakon_core::bounds::{BLOCK_BYTES, CLIENTS_DEFAULT, CLIENTS_LIMIT, VOTERS_MAX};
 use ostrakon_core::format::VolumeFormat;
 use ostrakon_core::store::{LARGE_REQUEST_BYTES_LIMIT, Layout, REQUEST_BYTES_LIMIT};
+use ostrakon_offline::format::{Exposed, FormatError, FormatOptions, Leaders, StoreOptions, format_within};
+use ostrakon_offline::store::declaration;
 
 use super::Exit;
 use super::show::print_text;
 use super::size::parse_size;
-pub(super) use crate::offline::format::describe;
-use crate::offline::format::{Exposed, FormatError, FormatOptions, Leaders, StoreOptions, format_within};
-use crate::offline::store::declaration;
 use crate::setup::{Hazard, require_private_owner};
 use crate::untrusted::printable_lines;
+pub(super) use ostrakon_offline::format::describe;
 
 /// The default `value_bytes` of a memory declaration.
 const KV_VALUE_BYTES_DEFAULT: u64 = 256;
@@ -178,7 +178,7 @@ impl StoreArgs {
         StoreOptions {
             bytes: self.store_size,
             request_bytes: match self.store_request_max {
-                Some(bytes) => Some(crate::offline::store::growth_yield::as_chosen(bytes)),
+                Some(bytes) => Some(ostrakon_offline::store::growth_yield::as_chosen(bytes)),
                 None => None,
             },
             history_bytes: self.store_history,
@@ -238,7 +238,7 @@ pub(super) fn run(args: &Args) -> Exit {
         force: args.force,
     };
 
-    if let Err(error) = crate::offline::witness::probe_if_known(&args.device) {
+    if let Err(error) = ostrakon_offline::witness::probe_if_known(&args.device) {
         return Exit::Failed.because(error);
     }
     if options.size.is_none() && !args.device.exists() {

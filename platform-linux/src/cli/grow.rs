@@ -7,6 +7,12 @@ use std::path::Path;
 use ostrakon_core::Duration;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::Layout;
+use ostrakon_offline::exclusive::write_durably;
+use ostrakon_offline::format::Leaders;
+use ostrakon_offline::reserved::application_label;
+use ostrakon_offline::store::growth::{VOLUME_GIB_MAX, check_format, online_obstacle, remarks};
+use ostrakon_offline::store::rewrite::{GrowOptions, Voters, grow};
+use ostrakon_offline::{StoreHead, Volume};
 
 use super::Exit;
 use super::exit::store_refusal;
@@ -18,12 +24,6 @@ use super::show::print_line;
 use super::size::parse_size;
 use super::target::Target;
 use crate::disk::Access;
-use crate::offline::exclusive::write_durably;
-use crate::offline::format::Leaders;
-use crate::offline::reserved::application_label;
-use crate::offline::store::growth::{VOLUME_GIB_MAX, check_format, online_obstacle, remarks};
-use crate::offline::store::rewrite::{GrowOptions, Voters, grow};
-use crate::offline::{StoreHead, Volume};
 use crate::stderr_log::log_error;
 
 const UNCHANGED: &str = "no additional space to use, so the size and limits are unchanged";

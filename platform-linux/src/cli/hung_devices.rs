@@ -13,11 +13,11 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::time::Duration;
 
+use ostrakon_offline::witness;
 use ostrakon_sys::bounded;
 use ostrakon_sys::runtime::RuntimeDir;
 
 use super::Exit;
-use crate::offline::witness;
 
 pub(super) const DIAGNOSIS_TIMEOUT: Duration = witness::TIMEOUT;
 

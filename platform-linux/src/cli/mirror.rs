@@ -6,18 +6,19 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use ostrakon_offline::exclusive::write_durably;
+use ostrakon_offline::format::Leaders;
+use ostrakon_offline::mirror::{
+    self, CreateOptions, ERASE_REPLICA, Location, MirrorError, Outcome, Promotion, Undone,
+};
+use ostrakon_offline::witness;
+
 use super::Exit;
 use super::exit::of_store_error;
 use super::format::{self, StoreArgs, describe};
 use super::kv::print_damage;
 use super::show::print_text;
 use super::size::parse_size;
-use crate::offline::exclusive::write_durably;
-use crate::offline::format::Leaders;
-use crate::offline::mirror::{
-    self, CreateOptions, ERASE_REPLICA, Location, MirrorError, Outcome, Promotion, Undone,
-};
-use crate::offline::witness;
 use crate::placement::roster::sends_challenge;
 use crate::setup::recovery::leaderless_advice;
 use crate::setup::{Hazard, require_private_owner};

@@ -10,6 +10,8 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ostrakon_offline::mirror::Location;
+use ostrakon_offline::witness;
 use ostrakon_sys::boot_mounts;
 use ostrakon_sys::root::Root;
 
@@ -17,8 +19,6 @@ use super::service::unit_file::option_value;
 use super::target::Configured;
 use super::{Exit, daemon};
 use crate::machine::fnv1a;
-use crate::offline::mirror::Location;
-use crate::offline::witness;
 
 const RUNTIME_UNITS: &str = "/run/systemd/system";
 

@@ -3,16 +3,17 @@
 
 use std::path::Path;
 
+use ostrakon_offline::change::ChangeError;
+use ostrakon_offline::exclusive::write_durably;
+use ostrakon_offline::mirror;
+use ostrakon_offline::store::{StoreError, rewrite};
+
 use super::Exit;
 use super::exit::store_refusal;
 use super::seat::Stopped;
 use super::show::print_line;
 use super::target::{Target, refuse_replicated};
 use crate::kv::TOKENS_SLOT;
-use crate::offline::change::ChangeError;
-use crate::offline::exclusive::write_durably;
-use crate::offline::mirror;
-use crate::offline::store::{StoreError, rewrite};
 use crate::setup::protect_images;
 
 /// Replace the cluster key, and revoke all etcd auth tokens.

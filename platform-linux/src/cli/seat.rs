@@ -8,6 +8,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ostrakon_core::store::{SeatHolder, SeatNumber};
+use ostrakon_offline::exclusive::write_durably;
+use ostrakon_offline::seats::{SeatOwner, Seats};
+use ostrakon_offline::store::rewrite::Voters;
+use ostrakon_offline::store::{Source, StoreError};
+use ostrakon_offline::{Table, Volume};
 use ostrakon_sys::root::Root;
 use ostrakon_sys::runtime::{LastMount, RuntimeDir};
 
@@ -17,11 +22,6 @@ use super::mount_args::{milliseconds, parse_server_addr};
 use super::show::print_line;
 use crate::disk::{Access, Hold};
 use crate::machine;
-use crate::offline::exclusive::write_durably;
-use crate::offline::seats::{SeatOwner, Seats};
-use crate::offline::store::rewrite::Voters;
-use crate::offline::store::{Source, StoreError};
-use crate::offline::{Table, Volume};
 use crate::setup::{hold_port, late_write_time};
 
 /// Timeout of the connection that tests whether the leader is alive.

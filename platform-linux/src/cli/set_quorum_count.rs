@@ -3,14 +3,15 @@
 
 use std::path::PathBuf;
 
+use ostrakon_offline::store::declaration::Declaration;
+use ostrakon_offline::{StoreHead, Volume, change};
+
 use super::Exit;
 use super::exit::{refusal, store_refusal};
 use super::format::check_quorum_fits;
 use super::seat::Stopped;
 use super::show::print_line;
 use crate::disk::Access;
-use crate::offline::store::declaration::Declaration;
-use crate::offline::{StoreHead, Volume, change};
 use crate::stderr_log::log_error;
 
 /// Change the number of votes needed to elect a leader.

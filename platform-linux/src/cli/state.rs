@@ -4,14 +4,15 @@ use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
+use ostrakon_offline::Volume;
+use ostrakon_offline::exclusive::write_durably;
+use ostrakon_offline::state::{self, ImportError, file};
+
 use super::Exit;
 use super::exit::refusal;
 use super::kv::destination::Destination;
 use super::show::print_line;
 use crate::disk::Access;
-use crate::offline::Volume;
-use crate::offline::exclusive::write_durably;
-use crate::offline::state::{self, ImportError, file};
 
 /// Back up or restore the state of an application's own server.
 #[derive(clap::Subcommand, Debug)]

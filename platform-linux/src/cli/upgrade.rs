@@ -6,6 +6,13 @@ use std::path::Path;
 use ostrakon_core::Geometry;
 use ostrakon_core::format::VolumeFormat;
 use ostrakon_core::store::Layout;
+use ostrakon_offline::change::ChangeError;
+use ostrakon_offline::exclusive::write_durably;
+use ostrakon_offline::format::{Leaders, may_have_firmware_leader};
+use ostrakon_offline::store::quota;
+use ostrakon_offline::store::rewrite::{self, Voters};
+use ostrakon_offline::upgrade::{Idle, Upgrade, upgrade};
+use ostrakon_offline::{StoreHead, Volume, mirror};
 use ostrakon_sys::root::Root;
 
 use super::Exit;
@@ -15,13 +22,6 @@ use super::seat::Stopped;
 use super::show::print_text;
 use super::target::{Target, refuse_replicated};
 use crate::disk::Access;
-use crate::offline::change::ChangeError;
-use crate::offline::exclusive::write_durably;
-use crate::offline::format::{Leaders, may_have_firmware_leader};
-use crate::offline::store::quota;
-use crate::offline::store::rewrite::{self, Voters};
-use crate::offline::upgrade::{Idle, Upgrade, upgrade};
-use crate::offline::{StoreHead, Volume, mirror};
 use crate::setup::late_write_time;
 use crate::stderr_log::log_error;
 

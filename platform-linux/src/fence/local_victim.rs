@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use ostrakon_core::bounds::{DEAD_AFTER_MIN, LEFT_OUT_MAX};
 use ostrakon_core::format::WriteNr;
 use ostrakon_core::{HostId, LogEntry};
+use ostrakon_offline::{Damage, Region, RegionState, Volume};
 use ostrakon_sys::leftovers::{self, DueHook, Footprint, HookOwner, Occasion};
 use ostrakon_sys::runtime::Found;
 use ostrakon_sys::{bounded, inspect};
@@ -19,7 +20,6 @@ use super::clients::{is_client, role_of};
 use super::{FenceAgent, FenceConfig};
 use crate::clock;
 use crate::disk::{self, Access};
-use crate::offline::{Damage, Region, RegionState, Volume};
 
 /// How often the device is checked for writes of the victim.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -2,14 +2,8 @@
 //! local users, and the handling of files that exceed memory. Not for other programs.
 
 mod log;
-mod sorted;
-mod window;
 
 pub use self::log::{format_date, log, warn};
-pub use self::sorted::{Sorted, Sorter};
-pub use self::window::Window;
-pub use crate::offline::archive::{ENDED_LEASE_MS, Users};
-pub use crate::offline::store::limit::Limit;
 
 /// The default of `--max-request-bytes`, as in etcd. The store may allow less.
 pub const REQUEST_BYTES_MAX: usize = 1536 * 1024;

@@ -3,12 +3,12 @@
 use std::io;
 
 use ostrakon_core::Config;
+use ostrakon_offline::Volume;
 use ostrakon_sys::runtime::MountLock;
 
 use super::{BootWait, Guard, HeapMemory, Heartbeat, HookCommands, Orders};
 use crate::disk::{DeviceFile, Hold};
 use crate::fence::FenceConfig;
-use crate::offline::Volume;
 use crate::program::ProgramOptions;
 use crate::{entropy, machine};
 

@@ -12,6 +12,7 @@ use std::thread::JoinHandle;
 
 use ostrakon_core::store::{Extension, Lane, LeaseId, Request, precondition};
 use ostrakon_core::{Ballot, Duration, Rid};
+use ostrakon_offline::Volume;
 
 use super::dispatcher::{Call, Dispatcher, FIRST_ELECTION_TIME, PartialKeys, TimeoutScope, caller};
 use super::lock::EVICTION_TIME_MIN;
@@ -20,7 +21,6 @@ use super::{Answer, Error, PolledMount};
 use crate::clock;
 use crate::disk::Access;
 use crate::host::{Host, HostOptions, Order, Orders};
-use crate::offline::Volume;
 
 /// How long a closing connection tries to unmount cleanly. Failing that, the leader evicts it later.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -16,13 +16,13 @@ use ostrakon_core::store::{
     WIDE_LANES_MAX, WithStreams,
 };
 use ostrakon_core::{Duration, Event, Instant, Mount, NoService};
+use ostrakon_offline::allocation::lacks_space;
 
 use super::connection::SharedState;
 use super::mailbox::{Mailbox, ResponseEnd};
 use super::{Entry, Error, Lease, Part};
 use crate::clock;
 use crate::host::{HeapMemory, HostEvent, LoopExtension, Order, Steering};
-use crate::offline::allocation::lacks_space;
 
 /// The service of a node that is only a store client, and never leads.
 pub(super) type Caller = WithStreams<NoService, (), Client<Calls, WIDE_LANES_MAX>>;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ostrakon_core::store::Failure;
+use ostrakon_offline::OfflineError;
 
 use super::UNFINISHED_IMPORT;
-use crate::offline::OfflineError;
 
 /// Why a connection or a request has failed.
 ///

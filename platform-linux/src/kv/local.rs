@@ -6,12 +6,12 @@ use std::thread;
 
 use ostrakon_core::server::stream::Caller as _;
 use ostrakon_core::store::Lane;
+use ostrakon_offline::store::{LocalLeader, StoreError};
 
 use super::answer::thread_waker;
 use super::connection::SharedState;
 use super::dispatcher::{Call, PartialKeys, begin_queued, caller, deliver_to_readers};
 use super::{Connection, Error};
-use crate::offline::store::{LocalLeader, StoreError};
 
 impl Connection {
     /// Runs `work` in another thread, while this one executes its requests.

@@ -69,7 +69,7 @@ pub(crate) use users::write_users;
 /// The private value (store metadata outside the key space) that holds the etcd gateway's users. Backups
 /// include only this slot.
 #[doc(hidden)]
-pub const USERS_SLOT: u8 = crate::offline::archive::USERS_SLOT;
+pub const USERS_SLOT: u8 = ostrakon_offline::archive::USERS_SLOT;
 
 /// The private value that holds the etcd gateway's token signing key. Clearing it invalidates all tokens.
 #[doc(hidden)]

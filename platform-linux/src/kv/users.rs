@@ -1,8 +1,9 @@
 //! Backs up and restores the etcd gateway's users and roles.
 //! They are kept in one of the store's *private values*: numbered slots outside the key space.
 
+use ostrakon_offline::archive::Users;
+
 use super::{Connection, Error, Failure, TOKENS_SLOT, USERS_SLOT};
-use crate::offline::archive::Users;
 
 /// Reads both fields from the leader, and retries if they change meanwhile. A store format without
 /// private values has no users.

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use ostrakon_core::{Duration, Event, FenceParam, LogEntry, Rid, Unmounted, VolumeId};
 use ostrakon_mirror::blocks::holder;
+use ostrakon_offline::Volume;
+use ostrakon_offline::reserved::application_label;
 use ostrakon_sys::runtime::RuntimeDir;
 
 use super::claim::claim;
@@ -20,8 +22,6 @@ use crate::host::{
     BootWait, ExtensionPair, HeapMemory, Heartbeat, Host, HostEvent, HostOptions, MirrorOptions, Notice,
     Order, Paced, StoreNews, with_store,
 };
-use crate::offline::Volume;
-use crate::offline::reserved::application_label;
 use crate::placement::roster::Voter;
 use crate::placement::{
     ApplicationServer, Board, Grower, HealthMonitor, Member, Network, NodeService, VoterExtension, WriteTimes,

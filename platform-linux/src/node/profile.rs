@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use ostrakon_core::store::SeatNumber;
 use ostrakon_core::{Duration, FenceParam, LogEntry};
+use ostrakon_offline::Volume;
 
 use crate::disk::Access;
 use crate::fence::published;
-use crate::offline::Volume;
 use crate::placement::roster::{Role, Settings, Voter};
 use crate::placement::{CheckScope, Effect, NetworkNeeds, Profile, Reason, SelfCheckFn};
 use crate::program::service::Address;

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ostrakon_core::{Rid, Unmounted, VolumeId};
+use ostrakon_offline::Volume;
 use ostrakon_sys::leftovers::notes;
 use ostrakon_sys::runtime::RuntimeDir;
 
@@ -13,7 +14,6 @@ use super::Node;
 use crate::disk::Access;
 use crate::fence::{Covered, FenceConfig, Reservation};
 use crate::host::Order;
-use crate::offline::Volume;
 use crate::setup::{Cause, Failure};
 use crate::stderr_log::log_error;
 

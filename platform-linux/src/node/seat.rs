@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 
 use ostrakon_core::Rid;
 use ostrakon_core::store::{SeatHolder, SeatNumber};
+use ostrakon_offline::Volume;
+use ostrakon_offline::exclusive::write_durably;
+use ostrakon_offline::seats::{Seats, Signature};
+use ostrakon_offline::store::{Source, StoreError};
 use ostrakon_sys::runtime::{LastMount, RuntimeDir, SeatLock};
 
 use super::{Node, failed};
 use crate::clock;
 use crate::disk::await_queued_writes;
-use crate::offline::Volume;
-use crate::offline::exclusive::write_durably;
-use crate::offline::seats::{Seats, Signature};
-use crate::offline::store::{Source, StoreError};
 use crate::setup::{Cause, Failure};
 use crate::stderr_log::log_error;
 

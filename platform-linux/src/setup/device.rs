@@ -7,6 +7,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Instant;
 
 use ostrakon_core::{Duration, LogEntry};
+use ostrakon_offline::store::StoreError;
+use ostrakon_offline::{OfflineError, Region, StoreHead, Volume};
 use ostrakon_sys::leftovers::Disks;
 use ostrakon_sys::problem::Problem;
 
@@ -15,8 +17,6 @@ use super::{Cause, Failure, Findings, Hazard, Options, Setup, TestDeviceOptions,
 use crate::clock;
 use crate::disk::{Access, DeviceFile, Disk, Hold, Stack};
 use crate::host::Notice;
-use crate::offline::store::StoreError;
-use crate::offline::{OfflineError, Region, StoreHead, Volume};
 
 /// The limit for opening the volume, in I/O timeouts. Opening reads a few blocks, some of them twice.
 const OPEN_TIMEOUTS: u32 = 8;
@@ -177,7 +177,7 @@ fn open_now(
     device.set_stall(test_device.io_stall_file);
 
     // A replica is locked exclusively by its voter, so failing to lock one is no error.
-    let is_replica = || crate::offline::mirror::identify(&device).is_some();
+    let is_replica = || ostrakon_offline::mirror::identify(&device).is_some();
     let held = device
         .hold(Hold::Shared)
         .map(|held| held || is_replica())

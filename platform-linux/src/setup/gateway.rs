@@ -5,14 +5,14 @@ use std::cell::LazyCell;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 
+use ostrakon_offline::StoreHead;
+use ostrakon_offline::store::limit::Limit;
 use ostrakon_sys::problem::Problem;
 
 use super::finding::TopicFindings;
 use super::gateway_clients::{GatewayClients, is_auth_enabled};
 use super::{Cause, Findings, Level, Options, Topic, dry_run};
 use crate::disk::Access;
-use crate::offline::StoreHead;
-use crate::offline::store::limit::Limit;
 use crate::placement::roster::{AdminClient, ClientAccess, Role, Roster, Voter};
 
 /// The facts about the gateway that `cli` has collected.

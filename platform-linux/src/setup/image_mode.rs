@@ -7,10 +7,10 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::time::Duration;
 
+use ostrakon_offline::witness;
 use rustix::thread::{CapabilitySet, capabilities};
 
 use super::{Cause, Failure, Findings, Level, Options, Setup, Topic};
-use crate::offline::witness;
 use crate::stderr_log::{self, Priority};
 use crate::untrusted::shell_word;
 

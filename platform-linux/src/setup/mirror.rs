@@ -11,6 +11,9 @@ use std::time::Duration;
 
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::other;
+use ostrakon_offline::mirror::{ERASE_REPLICA, Location, assume_undo_dir};
+use ostrakon_offline::witness::{self, open};
+use ostrakon_offline::{StoreHead, Volume};
 use ostrakon_sys::bounded;
 use ostrakon_sys::problem::Problem;
 
@@ -21,10 +24,6 @@ use super::{Cause, Failure, Findings, Options, Topic, advice, disk_probe, hold_p
 use crate::clock;
 use crate::disk::{Access, DeviceFile, Stack};
 use crate::host::Part;
-use crate::offline::StoreHead;
-use crate::offline::Volume;
-use crate::offline::mirror::{ERASE_REPLICA, Location, assume_undo_dir};
-use crate::offline::witness::{self, open};
 use crate::placement::roster::{AdminClient, Roster};
 
 /// A voter that can read its replica waits only this long for the witness.

@@ -20,7 +20,7 @@ use crate::host::HookCommands;
 use crate::placement::Policy;
 use crate::program::service::{Filesystem, Launch, Service};
 use crate::program::{OnExit, ProcessSettings};
-use crate::{clock, machine, offline};
+use crate::{clock, machine};
 
 /// The options of a mount. `ostrakon mount --help` explains them.
 #[derive(Clone, Debug)]
@@ -293,7 +293,7 @@ impl Options {
             silence_max: self.silence,
             recovery_time: self.recovery,
             unmount_time_max: Some(self.unmount_timeout),
-            checksum: offline::checksum,
+            checksum: ostrakon_offline::checksum,
             ..Config::client(rid)
         }
     }

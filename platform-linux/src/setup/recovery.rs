@@ -11,13 +11,13 @@ use std::time::Duration;
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{CopyLabel, Label, WitnessView, other};
 use ostrakon_mirror::rules::{Standing, WitnessId};
+use ostrakon_offline::mirror::Heartbeat;
+use ostrakon_offline::{Volume, witness};
 use ostrakon_sys::runtime::RuntimeDir;
 
 use super::Options;
 use super::split_brain::{self, LocalReplica};
 use crate::host::Copies;
-use crate::offline::mirror::Heartbeat;
-use crate::offline::{Volume, witness};
 use crate::untrusted::{printable, shell_line};
 
 const PROMOTE: &str = Copies::PROMOTE;

@@ -7,14 +7,14 @@ use std::path::{Display, Path};
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{Identity, other};
+use ostrakon_offline::Volume;
+use ostrakon_offline::allocation::is_copy_on_write;
+use ostrakon_offline::mirror::{Content, Location, UndoStorage, require_locks, require_storage};
 
 use super::dry_run::may_write;
 use super::finding::TopicFindings;
 use super::{Cause, Findings, Hazard, Topic};
 use crate::disk::Access;
-use crate::offline::Volume;
-use crate::offline::allocation::is_copy_on_write;
-use crate::offline::mirror::{Content, Location, UndoStorage, require_locks, require_storage};
 
 /// What the volume expects of this host's replica.
 #[derive(Clone, Copy)]

@@ -21,6 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_mirror::blocks::Identity;
+use ostrakon_offline::Volume;
 
 use super::advice::Contents;
 use super::replica::{self, Expected};
@@ -30,7 +31,6 @@ use super::{
 };
 use crate::disk::Stack;
 use crate::fence::Chain;
-use crate::offline::Volume;
 
 /// What the checks need to know of a replicated volume. It is read once, to keep an idle disk idle.
 #[derive(Clone, Copy)]

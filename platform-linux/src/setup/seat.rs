@@ -3,12 +3,12 @@
 
 use ostrakon_core::HostId;
 use ostrakon_core::store::{SeatHolder, SeatNumber};
+use ostrakon_offline::Volume;
+use ostrakon_offline::seats::{SeatOwner, Seats};
 use ostrakon_sys::problem::Problem;
 
 use super::{Cause, Findings, Options, Topic};
 use crate::disk::Access;
-use crate::offline::Volume;
-use crate::offline::seats::{SeatOwner, Seats};
 use crate::untrusted::shell_line;
 
 /// Whether this voter runs without fencing: it has a seat, or it only votes on a `--no-fence` volume.

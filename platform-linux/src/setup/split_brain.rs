@@ -6,9 +6,9 @@ use std::path::Path;
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{CopyLabel, ReplicaHistories, WitnessView};
 use ostrakon_mirror::rules::Rules;
+use ostrakon_offline::Volume;
+use ostrakon_offline::store::{Scope, Source, Survey};
 
-use crate::offline::Volume;
-use crate::offline::store::{Scope, Source, Survey};
 use crate::untrusted::{printable, shell_word};
 
 /// A replica that this host can read.

@@ -7,12 +7,12 @@ use std::error::Error;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ostrakon_core::BlockNo;
+use ostrakon_offline::{Volume, is_free_block};
 
 use super::device::FIND_DISK;
 use super::{Findings, Options, Topic, disk_probe};
 use crate::clock;
 use crate::disk::{Access, AlignedBuffer, DeviceFile};
-use crate::offline::{Volume, is_free_block};
 
 /// An unused block between the superblocks and the rest of the volume.
 const BLOCK: BlockNo = BlockNo(48);

@@ -13,7 +13,7 @@ use ostrakon_core::{
     Memory, Mount, NetRequest, NoService, Platform, Remains, Service, Unmounted,
 };
 use ostrakon_harness::failure::{During, Result};
-use ostrakon_linux::{clock, entropy, machine, offline};
+use ostrakon_linux::{clock, entropy, machine};
 
 use super::device::Device;
 use super::unit::{Socket, Unit, scratch};
@@ -53,7 +53,7 @@ impl Driver {
                 let config = Config {
                     host,
                     boot,
-                    checksum: offline::checksum,
+                    checksum: ostrakon_offline::checksum,
                     transfer_blocks: 1,
                     ..Config::client(entropy::rid())
                 };

@@ -8,8 +8,8 @@ use std::path::Path;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::tools::Origin;
-use ostrakon_linux::offline::in_process::{self, Promoted};
 use ostrakon_mirror::{Device, Redundancy, UndoPolicy, Verification};
+use ostrakon_offline::in_process::{self, Promoted};
 
 use crate::disk::PathState;
 use crate::faults::Fault;

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::Block;
-use ostrakon_linux::offline::in_process::{self, Failure, WriteLimit};
 use ostrakon_mirror::Verification;
 use ostrakon_mirror::blocks::{UNDO_HEADER, witness_blocks};
+use ostrakon_offline::in_process::{self, Failure, WriteLimit};
 use tempfile::TempDir;
 
 use crate::disk::Disk;

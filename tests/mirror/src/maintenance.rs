@@ -7,10 +7,11 @@ use std::path::Path;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::tools::Origin;
 use ostrakon_linux::disk::Access;
-use ostrakon_linux::offline::in_process::{self, Failure};
-use ostrakon_linux::offline::{StoreHead, Volume};
+use ostrakon_linux::offline::Volume;
 use ostrakon_mirror::blocks::{LABELS, identify};
 use ostrakon_mirror::rules::Standing;
+use ostrakon_offline::StoreHead;
+use ostrakon_offline::in_process::{self, Failure};
 use ostrakon_simulator::store::growth::GROWN_BLOCKS_MAX;
 
 use crate::growth::STEP_BLOCKS;

@@ -1,11 +1,11 @@
 //! Episodes with the real `ostrakon mirror promote`.
 
 use ostrakon_core::store::SeatNumber;
-use ostrakon_linux::offline::in_process::{self, Failure};
 use ostrakon_mirror::blocks::{Label, UNDO_HEADER, history_blocks};
 use ostrakon_mirror::history::{BranchId, History};
 use ostrakon_mirror::rules::{Rank, Rules, Standing};
 use ostrakon_mirror::{Obstacle, Redundancy};
+use ostrakon_offline::in_process::{self, Failure};
 
 use crate::faults::Fault;
 use crate::run::RECOVERY_TIME;

@@ -4,8 +4,8 @@ use std::fs::{self, File};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::tools::Origin;
-use ostrakon_linux::offline::in_process::{self, Failure, Promoted};
 use ostrakon_mirror::UndoPolicy;
+use ostrakon_offline::in_process::{self, Failure, Promoted};
 
 use crate::damage::Keys;
 use crate::volume;

@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use ostrakon_core::store::Layout;
-use ostrakon_linux::gateway_support::Limit;
 use ostrakon_linux::kv::{self, LeaseId, Op, Request};
+use ostrakon_offline::store::limit::Limit;
 
 use super::condition::Condition;
 use super::read::{Counting, Read};

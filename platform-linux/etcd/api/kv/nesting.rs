@@ -2,7 +2,7 @@
 //! refuses both with the same type of error.
 
 use bytes::Bytes;
-use ostrakon_linux::gateway_support::Limit;
+use ostrakon_offline::store::limit::Limit;
 use prost::Message;
 
 use crate::error::{Error, Result};

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::{ArgAction, Command};
 use ostrakon_core::store::LIST_LENGTH_MAX;
+use ostrakon_offline::store::limit::Limit;
 use ostrakon_sys::problem::Problem;
 use ostrakon_sys::root::Root;
 
@@ -14,7 +15,6 @@ use super::auto_compaction::Retention;
 use super::url::{Scheme, Url};
 use crate::cli::{help, mount_args, time};
 use crate::gateway_support::REQUEST_BYTES_MAX;
-use crate::offline::store::limit::Limit;
 
 /// Shorter intervals would only waste the gateway's CPU time.
 const TIME_MIN: Duration = Duration::from_millis(10);

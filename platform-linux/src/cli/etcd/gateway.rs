@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use clap::FromArgMatches;
 use ostrakon_core::store::{Layout, SeatNumber};
+use ostrakon_offline::mirror::select_temp_dir;
 use ostrakon_sys::text_file;
 
 pub use super::access::{Certificates, fingerprint, report_line};
@@ -22,7 +23,6 @@ pub use super::copied::Copied;
 pub use super::url::{Scheme, Url};
 use crate::cli::{self, Cli, Command, Exit, kv};
 use crate::gateway_support::warn;
-use crate::offline::mirror::select_temp_dir;
 pub use crate::placement::roster::{Fingerprint, Issuer, hand_over};
 use crate::{machine, node};
 pub use ostrakon_sys::problem::Problem;

@@ -1,9 +1,11 @@
 //! Interrupts each command that writes a volume, by crashes and by errors, and repeats it as its help says.
 //! The devices must then be as after a single run.
 //!
-//! `table` lists the commands, `setup` prepares their devices, and `trial` interrupts one of them.
+//! `table` lists the commands, `setup` prepares their devices, `trial` interrupts one of them, and `facts`
+//! describes the result.
 //! `OSTRAKON_SEED` chooses other samples, and `OSTRAKON_SCALE=all` tries every fault at every step.
 
+mod facts;
 mod setup;
 mod table;
 mod trial;

@@ -9,13 +9,13 @@ use ostrakon_core::format::encode_quorum;
 use ostrakon_core::store::Block;
 use ostrakon_core::{Ballot, BlockNo, FenceParam, LogEntry, Rid, Term};
 use ostrakon_harness::released;
+use ostrakon_images::{blocks_with, flip, killed};
 use ostrakon_mirror::blocks::{CopyLabel, LABELS, Label, UNDO_HEADER, UndoHeader, UndoId};
 use ostrakon_mirror::rules::Standing;
+use ostrakon_offline::{Region, Volume, checksum, mirror, state};
 
 use super::trial::Shell;
 use crate::disk::Access;
-use crate::offline::store::tests::{blocks_with, flip, killed};
-use crate::offline::{Region, Volume, checksum, mirror, state};
 
 /// A plain volume, or the witness.
 pub(super) const VOLUME: &str = "./volume";

@@ -8,19 +8,17 @@ use std::path::Path;
 use clap::Parser;
 use fastrand::Rng;
 use ostrakon_harness::fixture::free_addr;
+use ostrakon_offline::interruption::{Fault, Interruption, Step, interrupt, record};
+use ostrakon_offline::{Volume, writes};
 use ostrakon_seeds::{SEED_VARIABLE, Scale, seeds};
 
+use super::facts::{Facts, facts, has_one_open_layout};
 use super::setup::{REPLICA, UNDO_FILE, VOLUME};
 use super::table::Row;
 use crate::cli::{
     Cli, Command, Exit, clear_log, format, grow, kv, mirror, rekey, seat, set_quorum_count, state, upgrade,
 };
 use crate::disk::Access;
-use crate::offline::Volume;
-use crate::offline::interruption::{
-    Facts, Fault, Interruption, Step, facts, has_one_open_layout, interrupt, record,
-};
-use crate::offline::writes;
 
 /// Begins the last line of a row that has passed.
 pub(super) const PASSED: &str = "passed";

@@ -8,11 +8,10 @@ use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ostrakon_offline::mirror::Content;
+use ostrakon_offline::witness;
 use ostrakon_sys::durable::sync_with_name;
 use tempfile::NamedTempFile;
-
-use crate::offline::mirror::Content;
-use crate::offline::witness;
 
 /// Canonicalizes the path with a timeout, because the device may be a hung witness. After a timeout, the
 /// caller still recognizes a volume by its content.

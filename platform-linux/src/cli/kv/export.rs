@@ -6,6 +6,10 @@ use std::collections::BTreeSet;
 use std::io::{self, BufWriter};
 use std::path::PathBuf;
 
+use ostrakon_offline::archive::{ENDED_LEASE_MS, Gaps, Leases, Users, Writer, describe_ended_leases};
+use ostrakon_offline::change::ChangeError;
+use ostrakon_offline::store::{Salvage, Source, StoreError};
+
 use super::destination::Destination;
 use super::offline::Reading;
 use super::progress;
@@ -15,10 +19,6 @@ use crate::kv::{
     Connection, Detail, Error, Failure, Keys, LeaseId, Op, Part, PartialKeys, Range, Request,
     UNFINISHED_IMPORT, read_users,
 };
-use crate::offline;
-use crate::offline::archive::{ENDED_LEASE_MS, Gaps, Leases, Users, Writer, describe_ended_leases};
-use crate::offline::change::ChangeError;
-use crate::offline::store::{Salvage, Source, StoreError};
 use crate::untrusted::printable;
 
 /// Back up the store: write all keys of one revision to standard output.
@@ -242,7 +242,7 @@ fn failed(error: io::Error) -> CommandError {
 
 /// Exports directly from the device, which recovers more keys than a leader can. `None` means that the
 /// caller must ask the leader, for example because one is working and wrote a checkpoint during the scan.
-fn salvage(volume: &offline::Volume, writer: &mut Out) -> Result<Option<Gaps>, CommandError> {
+fn salvage(volume: &ostrakon_offline::Volume, writer: &mut Out) -> Result<Option<Gaps>, CommandError> {
     let salvage = match Salvage::scan(Source::open(volume)?, &mut progress::of("pages checked")) {
         Err(
             StoreError::Change(ChangeError::Changed) | StoreError::NoFreePages | StoreError::Unrecoverable(_),

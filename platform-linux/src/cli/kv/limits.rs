@@ -2,10 +2,10 @@
 //! limit and its remedy. The leader would only report that the request is invalid.
 
 use ostrakon_core::store::Layout;
+use ostrakon_offline::store::limit::Limit;
 
 use crate::kv::{Op, Request};
-use crate::offline::store::limit::Limit;
-pub(super) use crate::offline::store::limit::UPGRADE;
+pub(super) use ostrakon_offline::store::limit::UPGRADE;
 
 /// Checks key lengths and operation counts. Without the store's `layout`, the highest possible limits apply.
 pub(super) fn check(request: &Request<'_>, layout: Option<Layout>) -> Result<(), String> {

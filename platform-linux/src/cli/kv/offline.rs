@@ -1,6 +1,9 @@
 //! The `--offline` option of `kv get`, `usage`, `export` and `import`. These commands then send their usual
 //! requests to a store that runs in this process, and uses the device directly.
 
+use ostrakon_offline::exclusive::write_durably;
+use ostrakon_offline::store::rewrite::Voters;
+use ostrakon_offline::store::served;
 use ostrakon_sys::root::Root;
 
 use super::print::{Style, Summary};
@@ -8,9 +11,6 @@ use super::session::{CommandError, Target, Volume, partial_keys_for, require_ser
 use crate::cli::mount_args::milliseconds;
 use crate::cli::{Exit, advice};
 use crate::kv::{Connection, PartialKeys, Request};
-use crate::offline::exclusive::write_durably;
-use crate::offline::store::rewrite::Voters;
-use crate::offline::store::served;
 use crate::setup::late_write_time;
 use crate::stderr_log::log_error;
 

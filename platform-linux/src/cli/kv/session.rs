@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use ostrakon_core::SuperBlock;
 use ostrakon_core::store::{LARGE_REQUEST_BYTES_LIMIT, Layout};
+use ostrakon_offline::StoreHead;
+use ostrakon_offline::store::StoreError;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -21,8 +23,6 @@ use crate::cli::mount_args::milliseconds;
 use crate::disk::Access;
 use crate::kv::{Connection, Control, Error, Failure, Keys, Op, PartialKeys, Request};
 use crate::node;
-use crate::offline::store::StoreError;
-use crate::offline::{self, StoreHead};
 
 // The arguments of the commands that connect to a leader. A doc comment would replace their help text.
 #[derive(clap::Args, Debug)]
@@ -93,7 +93,7 @@ impl Volume {
         &self.device
     }
 
-    pub(super) fn open(&self) -> Result<offline::Volume, Error> {
+    pub(super) fn open(&self) -> Result<ostrakon_offline::Volume, Error> {
         open(&self.device)
     }
 
@@ -179,11 +179,11 @@ impl Volume {
     }
 }
 
-fn open(device: &Path) -> Result<offline::Volume, Error> {
-    offline::Volume::open(device, Access::Read).map_err(|error| Error::Volume(error.into()))
+fn open(device: &Path) -> Result<ostrakon_offline::Volume, Error> {
+    ostrakon_offline::Volume::open(device, Access::Read).map_err(|error| Error::Volume(error.into()))
 }
 
-fn layout_of(volume: &offline::Volume) -> Result<Option<Layout>, Error> {
+fn layout_of(volume: &ostrakon_offline::Volume) -> Result<Option<Layout>, Error> {
     match StoreHead::read(volume) {
         None if StoreHead::is_absent(volume) => Err(Error::Store(Failure::NoStore)),
         head => Ok(head.and_then(|head| head.layout())),

@@ -5,6 +5,14 @@
 use std::path::PathBuf;
 
 use ostrakon_mirror::rules::Standing;
+use ostrakon_offline::Volume;
+use ostrakon_offline::archive::set_bytes;
+use ostrakon_offline::change::ChangeError;
+use ostrakon_offline::exclusive::write_durably;
+use ostrakon_offline::mirror::ERASE_REPLICA;
+use ostrakon_offline::store::online::{self, Verified};
+use ostrakon_offline::store::rewrite::{self, Repaired, Reported, Unreadable, Voters};
+use ostrakon_offline::store::{Draft, Flaw, FlawKind, Loss, Source, StoreError, Survey};
 use ostrakon_sys::root::Root;
 use serde_json::json;
 
@@ -17,14 +25,6 @@ use crate::cli::show::print_text;
 use crate::cli::{Exit, advice};
 use crate::disk::Access;
 use crate::kv::UNFINISHED_IMPORT;
-use crate::offline::Volume;
-use crate::offline::archive::set_bytes;
-use crate::offline::change::ChangeError;
-use crate::offline::exclusive::write_durably;
-use crate::offline::mirror::ERASE_REPLICA;
-use crate::offline::store::online::{self, Verified};
-use crate::offline::store::rewrite::{Repaired, Reported, Unreadable, Voters};
-use crate::offline::store::{Draft, Flaw, FlawKind, Loss, Source, StoreError, Survey, rewrite};
 use crate::setup::late_write_time;
 use crate::untrusted::printable_json;
 

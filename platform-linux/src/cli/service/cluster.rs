@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
 use ostrakon_core::Duration;
+use ostrakon_offline::Volume;
 
 use super::file::ServiceFile;
 use super::health::Health;
@@ -17,7 +18,6 @@ use crate::cli::target::Configured;
 use crate::disk::Access;
 use crate::host::Orders;
 use crate::node;
-use crate::offline::Volume;
 use crate::placement::roster::AdminClient;
 use crate::placement::{ClusterView, LeaderReply, Progress, ServiceSnapshot, StandbyCommand, Subject};
 

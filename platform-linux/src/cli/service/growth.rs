@@ -16,15 +16,15 @@ use std::path::Path;
 
 use ostrakon_core::Duration;
 use ostrakon_core::format::ClientRecord;
+use ostrakon_offline::format::StoreOptions;
+use ostrakon_offline::store::growth::GROWTH_STEP_BLOCKS;
+use ostrakon_offline::{Table, Volume};
 
 use super::cluster::Cluster;
 use super::replicas;
 use crate::cli::Exit;
 use crate::disk::{Access, DeviceFile};
 use crate::entropy;
-use crate::offline::format::StoreOptions;
-use crate::offline::store::growth::GROWTH_STEP_BLOCKS;
-use crate::offline::{Table, Volume};
 use crate::placement::Subject;
 use crate::placement::roster::{
     AdminClient, GrowthCommand, GrowthGoal, GrowthResponse, GrowthStep, Role, Roster, Voter,

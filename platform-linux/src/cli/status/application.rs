@@ -1,12 +1,12 @@
 //! A durable application in the on-disk part of `ostrakon status`.
 
 use ostrakon_core::durable::FenceStage;
+use ostrakon_offline::Volume;
+use ostrakon_offline::reserved::application_label;
+use ostrakon_offline::state::read_state;
 use serde_json::{Value, json};
 
 use super::{items, string_of};
-use crate::offline::Volume;
-use crate::offline::reserved::application_label;
-use crate::offline::state::read_state;
 
 /// The last stage of a client in the JSON output.
 const FENCED: &str = "fenced";

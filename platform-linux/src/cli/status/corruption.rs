@@ -4,10 +4,9 @@
 use std::cell::OnceCell;
 
 use ostrakon_core::Copies;
+use ostrakon_offline::store::{Scope, Source, Survey};
+use ostrakon_offline::{StoreHead, Table, Volume};
 use serde_json::{Value, json};
-
-use crate::offline::store::{Scope, Source, Survey};
-use crate::offline::{StoreHead, Table, Volume};
 
 /// The parts of a volume that both the verdict and the details need, so that they are read only once.
 pub(in crate::cli) struct DiskState {

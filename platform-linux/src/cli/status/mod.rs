@@ -10,6 +10,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use ostrakon_core::store::SeatNumber;
+use ostrakon_offline::first_layout::FenceRing;
+use ostrakon_offline::seats::Seats;
+use ostrakon_offline::{Region, StoreHead, Volume};
 use serde_json::{Value, json};
 
 use self::corruption::DiskState;
@@ -19,9 +22,6 @@ use super::service::unit_file::UnitFile;
 use super::{Exit, service, show};
 use crate::disk::Access;
 use crate::host::Fill;
-use crate::offline::first_layout::FenceRing;
-use crate::offline::seats::Seats;
-use crate::offline::{Region, StoreHead, Volume};
 use crate::placement::roster::AdminClient;
 use crate::untrusted::{printable, printable_json, printable_lines};
 

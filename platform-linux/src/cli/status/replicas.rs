@@ -5,9 +5,8 @@
 
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::rules::Standing;
+use ostrakon_offline::Volume;
 use serde_json::{Value, json};
-
-use crate::offline::Volume;
 
 /// The `mirror` field of `status --json`. `None` unless the volume is replicated.
 pub(super) fn document(volume: &Volume) -> Option<Value> {

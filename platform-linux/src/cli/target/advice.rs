@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use clap::{Command, CommandFactory};
 use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_offline::store::growth::VOLUME_GIB_MAX;
+use ostrakon_offline::{StoreHead, Volume, witness};
 use ostrakon_sys::runtime::RuntimeDir;
 
 use super::configured::{Configured, file_of, is_shadowed};
 use super::line::{Line, Operand};
 use crate::cli::Cli;
-use crate::offline::store::growth::VOLUME_GIB_MAX;
-use crate::offline::{StoreHead, Volume, witness};
 use crate::untrusted::{printable, shell_word};
 
 const OPENING: &str = "`ostrakon ";

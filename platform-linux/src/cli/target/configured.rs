@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use ostrakon_offline::mirror::assume_undo_dir;
 use ostrakon_sys::runtime;
 
 use crate::cli::Exit;
 use crate::cli::service::file::ServiceFile;
 use crate::cli::service::unit_file::UnitFile;
-use crate::offline::mirror::assume_undo_dir;
 
 /// What a `NAME|DEVICE` argument stands for. A device has neither file.
 #[derive(Debug)]

@@ -14,11 +14,11 @@ mod tests;
 
 use std::path::{Path, PathBuf};
 
+use ostrakon_offline::mirror::Content;
+use ostrakon_offline::{Volume, witness};
+
 use super::Exit;
 use crate::disk::Access;
-use crate::offline::Volume;
-use crate::offline::mirror::Content;
-use crate::offline::witness;
 pub(super) use configured::Configured;
 pub(super) use line::document_names;
 pub(super) use names::{accept_undo_dir, expand};

@@ -12,6 +12,8 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, Command};
+use ostrakon_offline::Volume;
+use ostrakon_offline::mirror::assume_undo_dir;
 
 use super::advice::Subject;
 use super::configured::{Configured, file_of, is_shadowed};
@@ -20,8 +22,6 @@ use crate::cli::daemon::Daemon;
 use crate::cli::etcd;
 use crate::cli::service::file;
 use crate::disk::Access;
-use crate::offline::Volume;
-use crate::offline::mirror::assume_undo_dir;
 use crate::untrusted::shell_word;
 
 /// The size of an image file is a multiple of this.

@@ -1,9 +1,9 @@
 use ostrakon_core::{BootId, Rid};
+use ostrakon_offline::format::{FormatOptions, format_with};
 
 use super::super::fixtures::{config, release, victim};
 use super::super::reservation::fake;
 use super::*;
-use crate::offline::format::{FormatOptions, format_with};
 
 /// A request to fence another host.
 fn request() -> FenceRequest {

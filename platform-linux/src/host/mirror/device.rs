@@ -15,6 +15,8 @@ use mio::{Registry, Token};
 use ostrakon_core::bounds::TRANSFER_BLOCKS_MAX;
 use ostrakon_core::{BlockNo, DiskError, DiskOutcome, DiskRequest, Instant, IoId};
 use ostrakon_mirror::{Device, Mirror};
+use ostrakon_offline::mirror::extend_replica;
+use ostrakon_offline::{OfflineError, Volume};
 use ostrakon_sys::file_id::identity;
 use ostrakon_sys::problem::Problem;
 use rustix::io::Errno;
@@ -22,8 +24,6 @@ use rustix::io::Errno;
 use super::Wake;
 use crate::disk::{Access, BlockIo, DeviceFile, IoError, Outcome, Plain, Pool};
 use crate::host::store::DISK_REQUESTS_MAX;
-use crate::offline::mirror::extend_replica;
-use crate::offline::{OfflineError, Volume};
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 

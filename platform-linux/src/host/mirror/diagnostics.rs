@@ -10,6 +10,7 @@ use ostrakon_mirror::rules::Standing;
 use ostrakon_mirror::{
     Degraded, Fallback, Obstacle, Redundancy, Refusal, ReplicaTrouble, Report, Stall, WitnessTrouble,
 };
+use ostrakon_offline::mirror::ERASE_REPLICA;
 use ostrakon_sys::problem::Problem;
 use rustix::io::Errno;
 
@@ -18,7 +19,6 @@ use super::export::ExportDriver;
 use super::undo::UndoHealth;
 use crate::disk::IoError;
 use crate::host::{Copies, Part};
-use crate::offline::mirror::ERASE_REPLICA;
 use crate::untrusted::shell_word;
 
 /// How long a fault must last to be reported. A slow witness needs longer, because a single slow request

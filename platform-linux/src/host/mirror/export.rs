@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use ostrakon_core::Instant;
 use ostrakon_mirror::{ExportName, Mirror, Verification};
+use ostrakon_offline::mirror::{Exports, UndoStorage, verify_replica};
 
 use super::Wake;
 use super::device::FileInUse;
-use crate::offline::mirror::{Exports, UndoStorage, verify_replica};
 
 const LIST_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -13,14 +13,14 @@ use std::time::Duration;
 use ostrakon_core::format::{Mark, SUPER_COPIES};
 use ostrakon_core::{Ballot, BlockNo, Instant, SuperBlock, VolumeId};
 use ostrakon_mirror::blocks::place;
+use ostrakon_offline::mirror::{self, Rivalry};
+use ostrakon_offline::{checksum, witness};
 use ostrakon_sys::runtime::RuntimeDir;
 use rustix::io::Errno;
 
 use super::followed::Followed;
 use crate::clock;
 use crate::disk::{Access, BlockIo, DeviceFile, IoError};
-use crate::offline::mirror::Rivalry;
-use crate::offline::{checksum, mirror, witness};
 use crate::stderr_log::log_error;
 
 /// Once one device has responded, how long to wait for the others. Later results serve the next read.

@@ -9,8 +9,7 @@ use std::sync::{Mutex, PoisonError};
 
 use ostrakon_core::{Ballot, Instant, VolumeId};
 use ostrakon_mirror::history::BRANCH_LEASE;
-
-use crate::offline::mirror::Rivalry;
+use ostrakon_offline::mirror::Rivalry;
 
 /// What this process's clients of one volume have followed.
 #[derive(Debug, Default)]

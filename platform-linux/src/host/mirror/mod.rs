@@ -27,6 +27,7 @@ use mio::{Registry, Token};
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{DiskOutcome, DiskRequest, Instant, Memory, Mount, Service, store};
 use ostrakon_mirror::{Device, Mirror, Output, Settings};
+use ostrakon_offline::mirror::{UndoStorage, open_replica};
 use ostrakon_sys::problem::Problem;
 
 pub(super) use finder::SuperblockFinder;
@@ -37,7 +38,6 @@ use self::export::{ExportDriver, ExportRequest};
 use self::link::Link;
 use self::undo::UndoDriver;
 use crate::disk::{Access, DeviceFile};
-use crate::offline::mirror::{UndoStorage, open_replica};
 use crate::{clock, entropy};
 
 pub(super) type Wake = Arc<dyn Fn() + Send + Sync>;
@@ -280,13 +280,13 @@ impl MirrorDriver {
 
 /// Opens the replica or the witness. Blocks while its path hangs.
 fn open_device(device: Device, path: &Path, settings: &Settings) -> Result<DeviceFile, Problem> {
-    crate::offline::witness::prime_name_cache(path);
+    ostrakon_offline::witness::prime_name_cache(path);
     let file = match device {
         Device::Copy => open_replica(path, settings.codec.identity, &settings.state, settings.seat)?,
         // The replication rules tolerate late writes to the witness, so a restart need not wait.
         _ => DeviceFile::open(path, Access::ReadWrite)
             .inspect(DeviceFile::abandon_at_exit)
-            .map_err(|error| crate::offline::witness::explain(&error))?,
+            .map_err(|error| ostrakon_offline::witness::explain(&error))?,
     };
     Ok(file)
 }

@@ -12,10 +12,10 @@ use mio::{Registry, Token};
 use ostrakon_core::bounds::TRANSFER_BLOCKS_MAX;
 use ostrakon_core::{DiskRequest, Instant};
 use ostrakon_mirror::{Device, Mirror};
+use ostrakon_offline::mirror::UndoStorage;
 
 use super::Wake;
 use crate::disk::{IoError, Outcome, Pool};
-use crate::offline::mirror::UndoStorage;
 
 /// A switchover needs this much space, for the blocks that the new leader writes until the resync ends.
 const SWITCHOVER_BYTES: u64 = 16 << 20;

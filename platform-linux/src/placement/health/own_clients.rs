@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 
 use ostrakon_core::durable::{FenceStage, FencedClient};
 use ostrakon_core::{Duration, Event, Instant, LogEntry, VolumeId};
+use ostrakon_offline::Volume;
+use ostrakon_offline::state::read_state;
 
 use crate::application::report_as_voter;
 use crate::disk::Access;
 use crate::fence::{FenceConfig, is_address_of_this_host};
 use crate::host::{HostEvent, Orders};
-use crate::offline::Volume;
-use crate::offline::state::read_state;
 use crate::placement::background::Background;
 
 /// A state that takes longer to read counts as unreadable, which delays no fence.

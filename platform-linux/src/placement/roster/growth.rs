@@ -2,9 +2,8 @@
 //! list of voters), and each voter that could lead responds in its own entry. Sizes are in blocks of the
 //! whole device or replica.
 
+use ostrakon_offline::format::StoreOptions;
 use serde::{Deserialize, Serialize};
-
-use crate::offline::format::StoreOptions;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct GrowthCommand {

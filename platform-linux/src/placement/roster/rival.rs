@@ -13,12 +13,12 @@ use std::time::Duration;
 use ostrakon_core::VolumeId;
 use ostrakon_core::format::Mark;
 use ostrakon_core::format::hello::CHALLENGE_BYTES;
+use ostrakon_offline::seats::{SeatOwner, Seats};
+use ostrakon_offline::{Region, Volume, witness};
 use ostrakon_sys::runtime::RuntimeDir;
 
 use super::{AdminClient, NoReplyReason};
 use crate::disk::Access;
-use crate::offline::seats::{SeatOwner, Seats};
-use crate::offline::{Region, Volume, witness};
 use crate::placement::StateDir;
 
 const CONNECT_TIME: Duration = Duration::from_millis(300);

@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
+use ostrakon_offline::mirror::Location;
 use ostrakon_sys::boot_mounts::{self, BootMount, NFS, Origin, is_share};
 use ostrakon_sys::root::CommandOutput;
 
-use crate::offline::mirror::Location;
 use crate::setup::finding::TopicFindings;
 use crate::setup::{Findings, Options, Topic};
 use crate::untrusted::shell_line;

@@ -5,7 +5,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::offline::witness;
+use ostrakon_offline::witness;
+
 use crate::setup::{Cause, Failure, Findings, Hazard, Options, Topic};
 use crate::untrusted::shell_word;
 

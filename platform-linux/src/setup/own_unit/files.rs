@@ -6,11 +6,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ostrakon_offline::witness;
 use rustix::fs::Access;
 use rustix::io::Errno;
 use rustix::process::Gid;
 
-use crate::offline::witness;
 use crate::setup::Options;
 
 /// A witness or a replica may hang.

@@ -9,7 +9,8 @@ use ostrakon_core::format::{QuorumHead, encode_quorum};
 use ostrakon_core::{Ballot, BlockNo, BootId, FenceParam, HostId, LogEntry, Rid, Term};
 use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use ostrakon_linux::disk::Access;
-use ostrakon_linux::offline::{Volume, checksum};
+use ostrakon_linux::offline::Volume;
+use ostrakon_offline::checksum;
 use rustix::process::Signal;
 use serde_json::json;
 

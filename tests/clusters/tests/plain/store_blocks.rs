@@ -9,7 +9,7 @@ use ostrakon_core::format::Kind;
 use ostrakon_harness::fixture::{Fixture, Node};
 use ostrakon_harness::wait::find;
 use ostrakon_linux::kv::Connection;
-use ostrakon_linux::offline::checksum;
+use ostrakon_offline::checksum;
 use rustix::process::Signal;
 use serde_json::json;
 

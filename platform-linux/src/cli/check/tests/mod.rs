@@ -10,14 +10,14 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use clap::Parser;
+use ostrakon_offline::Volume;
+use ostrakon_offline::format::{FormatOptions, format_with};
 use ostrakon_sys::root::Root;
 use ostrakon_sys::runtime::MountLock;
 
 use super::*;
 use crate::cli::run;
 use crate::disk::Access;
-use crate::offline::Volume;
-use crate::offline::format::{FormatOptions, format_with};
 use crate::setup::Options;
 
 /// A voter with a service and a data disk. `@` stands for the directory.

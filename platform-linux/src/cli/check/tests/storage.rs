@@ -1,7 +1,8 @@
 //! The volume, the data disks, and the paths to them.
 
+use ostrakon_offline::format::{StoreOptions, format_with};
+
 use super::*;
-use crate::offline::format::{StoreOptions, format_with};
 
 #[test]
 fn checks_volume_and_device() {

@@ -4,6 +4,10 @@
 use ostrakon_core::Geometry;
 use ostrakon_core::store::Layout;
 use ostrakon_core::store::tools::{LEASE_CHARGE, Packing, put_charge};
+use ostrakon_offline::archive::Users;
+use ostrakon_offline::store::declaration::{Declaration, FORMAT_AGAIN};
+use ostrakon_offline::store::growth::volume_mib_for;
+use ostrakon_offline::store::limit::Limit;
 
 use super::reader::Origin;
 use super::refused;
@@ -13,10 +17,6 @@ use crate::cli::kv::session::CommandError;
 use crate::kv::{
     Connection, Detail, Entry, Error, Extension, Failure, Keys, LeaseId, Op, Part, Range, Request, USERS_SLOT,
 };
-use crate::offline::archive::Users;
-use crate::offline::store::declaration::{Declaration, FORMAT_AGAIN};
-use crate::offline::store::growth::volume_mib_for;
-use crate::offline::store::limit::Limit;
 use crate::stderr_log::log_error;
 use crate::untrusted::printable;
 

@@ -6,6 +6,8 @@ use std::io::{self, BufReader, Read, Seek};
 use std::os::fd::AsFd;
 
 use ostrakon_core::store::tools::{LEASE_CHARGE, Packing, put_charge};
+use ostrakon_offline::archive::Leases;
+use ostrakon_offline::compression::decompressor;
 
 use super::capacity::StoreSize;
 use super::etcd::{ChildInput, RunningEtcd};
@@ -17,8 +19,6 @@ use super::{Args, capacity, etcd, refused};
 use crate::cli::Exit;
 use crate::cli::kv::session::CommandError;
 use crate::kv::LeaseId;
-use crate::offline::archive::Leases;
-use crate::offline::compression::decompressor;
 use crate::untrusted::printable;
 
 /// Input larger than this multiple of the store's capacity is no longer spooled. A stream is rejected at

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use ostrakon_offline::archive::lease_name;
+
 use super::capacity::entries;
 use super::input::Content;
 use super::mark::Unfinished;
@@ -12,7 +14,6 @@ use super::refused;
 use super::spool::KeyIndex;
 use crate::cli::kv::session::CommandError;
 use crate::kv::{Connection, Detail, Error, Failure, LeaseId};
-use crate::offline::archive::lease_name;
 
 /// How many IDs a refusal lists. An interrupted import leaves fewer leases without a key.
 const LISTED_MAX: usize = 100;

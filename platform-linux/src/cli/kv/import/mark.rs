@@ -4,7 +4,7 @@
 //! the store had leases before the import. Otherwise every lease in a marked store is an import's, because no
 //! other client can grant one.
 
-use crate::offline::archive::Leases;
+use ostrakon_offline::archive::Leases;
 
 const KEYS_BYTES: usize = size_of::<u64>() + size_of::<u32>();
 

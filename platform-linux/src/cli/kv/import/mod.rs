@@ -23,6 +23,8 @@ mod text;
 
 use std::path::PathBuf;
 
+use ostrakon_offline::archive::{Users, describe_ended_leases};
+use ostrakon_offline::mirror::select_temp_dir;
 use serde_json::json;
 
 use super::limits;
@@ -33,8 +35,6 @@ use crate::cli::etcd::Source;
 use crate::cli::show::print_line;
 use crate::clock;
 use crate::kv::{Connection, Detail, Error, Failure, IMPORT_SLOT, Keys, Op, Range, read_users, write_users};
-use crate::offline::archive::{Users, describe_ended_leases};
-use crate::offline::mirror::select_temp_dir;
 use crate::stderr_log::log_error;
 use capacity::StoreSize;
 use input::Content;

@@ -4,13 +4,13 @@
 use std::io::{self, BufRead};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use ostrakon_offline::archive::{Gaps, Users, Version, Writer, bytes_of, users_of};
 use serde_json::Value;
 use serde_json::error::Category;
 
 use super::objects::each_object;
 use crate::cli::kv::lease::parse_lease;
 use crate::kv::LeaseId;
-use crate::offline::archive::{Gaps, Users, Version, Writer, bytes_of, users_of};
 
 const KINDS: &str = "expected an export, an etcd snapshot, lines such as \
     {\"key\":\"a\",\"value\":\"b\"}, or the output of `etcdctl get -w json`";
@@ -266,8 +266,9 @@ fn etcd_record(object: &Value) -> Result<Record, String> {
 mod tests {
     use std::io::Read;
 
+    use ostrakon_offline::archive::{ENDED_LEASE_MS, Leases};
+
     use super::*;
-    use crate::offline::archive::{ENDED_LEASE_MS, Leases};
 
     fn all(input: impl BufRead) -> Result<(Vec<Record>, Option<u64>), String> {
         let mut records = Vec::new();

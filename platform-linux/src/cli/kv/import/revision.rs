@@ -4,9 +4,10 @@
 //! restore of the same backup. The backup records neither. The revision is therefore derived from the
 //! wall clock, at a rate that no store reaches.
 
+use ostrakon_offline::store::revisions::{REVISION_MAX, by_clock};
+
 use super::refused;
 use crate::cli::kv::session::CommandError;
-use crate::offline::store::revisions::{REVISION_MAX, by_clock};
 use crate::stderr_log::log_error;
 
 /// The margin for the source's revisions since the backup, if the clock is implausible.
@@ -38,8 +39,9 @@ pub(super) fn after(original: u64, unix_ms: u64) -> Result<u64, CommandError> {
 
 #[cfg(test)]
 mod tests {
+    use ostrakon_offline::store::revisions::EPOCH_MS;
+
     use super::*;
-    use crate::offline::store::revisions::EPOCH_MS;
 
     const NOW_MS: u64 = EPOCH_MS + 60_000_000_000;
 

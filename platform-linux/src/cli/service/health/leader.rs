@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use ostrakon_core::Ballot;
 use ostrakon_core::format::WriteNr;
+use ostrakon_offline::store::{Scope, Source, Survey};
+use ostrakon_offline::{Region, Volume};
 
-use crate::offline::store::{Scope, Source, Survey};
-use crate::offline::{Region, Volume};
 use crate::placement::roster::{ARRIVAL_TIME, AdminClient, NoReplyReason, answering_leader, sends_challenge};
 use crate::placement::{ClusterView, LeaderReply, Subject};
 use crate::setup::network::is_cut_off_from;

@@ -20,6 +20,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use ostrakon_offline::seats::{SeatOwner, Seats};
+use ostrakon_offline::{StoreHead, Table, Volume};
+
 pub(super) use json::service_document;
 pub(in crate::cli) use report::Verdict;
 
@@ -28,8 +31,6 @@ use self::import::Import;
 use self::leader::LeaderStatus;
 use super::file::ServiceFile;
 use crate::cli::status::corruption::DiskState;
-use crate::offline::seats::{SeatOwner, Seats};
-use crate::offline::{StoreHead, Table, Volume};
 use crate::placement::roster::{AdminClient, Roster, sends_challenge, serves_other_volume};
 use crate::placement::{CloneRecord, ClusterView, HostView, LeaderReply, MountId, Subject};
 use crate::setup::recovery::{leaderless_advice, split_brain_advice};

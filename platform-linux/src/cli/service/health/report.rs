@@ -6,13 +6,14 @@
 
 use std::fmt;
 
+use ostrakon_offline::store::StoreError;
+
 use super::summary::PendingFailover;
 use super::{Health, LeaderStatus};
 use crate::cli::advice::complete_for;
 use crate::clock;
 use crate::gateway_support::format_date;
 use crate::host::{Copies, CopyStanding, Part};
-use crate::offline::store::StoreError;
 use crate::placement::{Activity, Blocker, ClusterView, HostView, Obstacle};
 use crate::setup::GatewayClients;
 use crate::untrusted::{printable, shell_word};

@@ -16,8 +16,8 @@ use ostrakon_harness::mirrored::{Device, Mirrored};
 use ostrakon_harness::processes::is_installed;
 use ostrakon_harness::skipped;
 use ostrakon_harness::wait::retry;
-use ostrakon_linux::offline::in_process::verify_replica;
 use ostrakon_mirror::Verification;
+use ostrakon_offline::in_process::verify_replica;
 
 use super::{kill_both, paired};
 
