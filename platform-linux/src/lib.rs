@@ -38,7 +38,6 @@ pub mod kv;
 mod node;
 pub mod offline;
 pub mod placement;
-mod program;
 mod report;
 mod setup;
 mod shim;

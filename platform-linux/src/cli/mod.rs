@@ -56,7 +56,6 @@ use crate::application::report_before_refusal;
 use crate::fence::{FenceAgent, coverage};
 use crate::net::reporter;
 use crate::node::OwnApplication;
-use crate::program;
 use crate::setup::{Cause, Failure};
 use daemon::Daemon;
 use service::file::ServiceFile;
@@ -345,20 +344,20 @@ fn run_as_helper() -> Option<u8> {
     // Without a name, `ps` shows "exe". The name is not "ostrakon", so helpers survive `killall ostrakon`.
     let name = |name| rustix::thread::set_name(name).unwrap_or(());
 
-    if first == program::SUPERVISOR_ARGUMENT {
+    if first == ostrakon_supervisor::SUPERVISOR_ARGUMENT {
         name(c"supervisor");
-        return Some(program::keep(arguments));
+        return Some(ostrakon_supervisor::keep(arguments));
     }
-    if first == program::KEEPER_ARGUMENT {
-        return Some(program::run_keeper(arguments));
+    if first == ostrakon_supervisor::KEEPER_ARGUMENT {
+        return Some(ostrakon_supervisor::run_keeper(arguments));
     }
-    if first == program::LOCK_SUPERVISOR_ARGUMENT {
+    if first == ostrakon_supervisor::LOCK_SUPERVISOR_ARGUMENT {
         name(c"supervisor");
-        return Some(program::run_lock_supervisor(arguments));
+        return Some(ostrakon_supervisor::run_lock_supervisor(arguments));
     }
-    if first == program::service::STEWARD_ARGUMENT {
+    if first == ostrakon_supervisor::service::STEWARD_ARGUMENT {
         name(c"steward");
-        return Some(program::service::run_steward(arguments));
+        return Some(ostrakon_supervisor::service::run_steward(arguments));
     }
     if first == reporter::REPORTER_ARGUMENT {
         name(c"reporter");

@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
+use ostrakon_supervisor::service::rescue_journal;
 use ostrakon_sys::devices;
 use ostrakon_sys::leftovers::{Disks, NoStart};
 
 use super::Exit;
-use crate::program::service::rescue_journal;
 
 /// Preserve an ext4 journal after a failed unmount or thaw.
 ///

@@ -22,6 +22,7 @@ use ostrakon_core::{
     Closed, ConnId, DiskRequest, Duration, Event, FenceOutcome, FenceRequest, Instant, Leadership, Memory,
     Mount, NetRequest, Platform, ProofOfDeath, Remains, Service, Silenced, Unmounted,
 };
+use ostrakon_supervisor::{Ending, ProcessSettings, Runner, StopKind};
 use ostrakon_sys::runtime::Note;
 use ostrakon_sys::{kernel, memory_lock};
 
@@ -42,7 +43,6 @@ use super::{
 use crate::disk::{BlockIo, Caching, Pool};
 use crate::fence::{Fencer, Trial};
 use crate::net::{Net, reporter};
-use crate::program::{Ending, ProcessSettings, Runner, StopKind};
 use crate::{clock, entropy};
 
 /// Delay before a failed heartbeat is retried.

@@ -4,10 +4,10 @@
 
 use ostrakon_core::platform::earliest;
 use ostrakon_core::{Instant, Mount};
+use ostrakon_supervisor::StopKind;
+use ostrakon_supervisor::service::StampCheck;
 
 use super::{HeapMemory, HostEvent, Notice};
-use crate::program::StopKind;
-use crate::program::service::StampCheck;
 
 /// Whether a leader runs its hooks and its program.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

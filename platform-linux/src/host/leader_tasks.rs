@@ -5,10 +5,10 @@
 //! fence.
 
 use ostrakon_core::{Ballot, Instant, Leadership, Remains};
+use ostrakon_supervisor::{End, Ending, OnExit, Runner, RunnerEvent, StopKind};
 use ostrakon_sys::output_buffers::OutputBufferGuard;
 
 use super::{HookReport, Hooks, Notice, Occasion, ServicePolicy};
-use crate::program::{End, Ending, OnExit, Runner, RunnerEvent, StopKind};
 
 /// The exit status reported for a program that could not start, or failed a check.
 const FAILURE_EXIT: Ending = Ending::Code(1);

@@ -4,12 +4,12 @@ use std::io;
 
 use ostrakon_core::Config;
 use ostrakon_offline::Volume;
+use ostrakon_supervisor::ProgramOptions;
 use ostrakon_sys::runtime::MountLock;
 
 use super::{BootWait, Guard, HeapMemory, Heartbeat, HookCommands, Orders};
 use crate::disk::{DeviceFile, Hold};
 use crate::fence::FenceConfig;
-use crate::program::ProgramOptions;
 use crate::{entropy, machine};
 
 /// Options of a host.
@@ -35,8 +35,8 @@ pub struct HostOptions {
     pub orders: Orders,
     /// A program to run while this mount leads. Setting it opts in to running this executable again as the
     /// program's helpers. `main` must then call `cli::main` if its first argument is
-    /// [`SUPERVISOR_ARGUMENT`](crate::program::SUPERVISOR_ARGUMENT) or
-    /// [`STEWARD_ARGUMENT`](crate::program::service::STEWARD_ARGUMENT).
+    /// [`SUPERVISOR_ARGUMENT`](ostrakon_supervisor::SUPERVISOR_ARGUMENT) or
+    /// [`STEWARD_ARGUMENT`](ostrakon_supervisor::service::STEWARD_ARGUMENT).
     pub(crate) program: Option<ProgramOptions>,
     /// Aborts this process before it acts on an expired lease, if leadership is leased.
     pub(crate) guard: Option<Guard>,

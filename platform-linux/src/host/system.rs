@@ -15,6 +15,7 @@ use ostrakon_core::{
     BlockNo, DiskRequest, Duration, FenceOutcome, Instant, Leadership, Memory, Mount, Remains, Service,
     Unmounted,
 };
+use ostrakon_supervisor::StopKind;
 use ostrakon_sys::runtime::MountLock;
 
 use super::fence_log::FenceLog;
@@ -27,7 +28,6 @@ use crate::clock;
 use crate::disk::{AlignedBuffer, BlockIo, DeviceFile, IoError, Outcome, Plain, Pool, Writing};
 use crate::fence::{Fenceability, Fencer, How, Trial};
 use crate::net::{NET_TOKENS, Net};
-use crate::program::StopKind;
 
 pub(super) const WAKER: Token = Token(0);
 const DISK: Token = Token(1);

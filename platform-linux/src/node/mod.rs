@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ostrakon_core::Unmounted;
+use ostrakon_supervisor::Ending;
 use ostrakon_sys::leftovers::{exempt_own_address, restore_link};
 use ostrakon_sys::runtime::RuntimeDir;
 use rustix::process::Resource;
@@ -36,7 +37,6 @@ use crate::clock;
 use crate::fence::Victims;
 use crate::host::{Guard, MirrorHealthChannel, Notice, Order, Orders, Watchdog, WatchdogError};
 use crate::placement::{GatewayHealth, HealthMonitor, Member, WriteTimes};
-use crate::program::Ending;
 use crate::report::notify::heartbeat_interval;
 use crate::report::{Metrics, Notify, Printer, Reporter};
 use crate::setup::{COPY_ADDR, Cause, Failure, Options, Setup, hold_port, hold_port_of};

@@ -4,9 +4,9 @@
 //! The service keeps running meanwhile, so a write that hangs causes no outage.
 
 use ostrakon_core::{Duration, Instant};
+use ostrakon_supervisor::service::Stamp;
 
 use super::{Board, HostReport};
-use crate::program::service::Stamp;
 
 /// How long a stop waits for the write, and then for the other hosts. It exceeds their poll interval.
 const WAIT_MAX: Duration = Duration::from_secs(1);

@@ -8,6 +8,8 @@ use std::io;
 
 use ostrakon_core::platform::earliest;
 use ostrakon_core::{Duration, Eagerness, Event, Instant, Leadership, VolumeId};
+use ostrakon_supervisor::service::{Service, StampOutcome};
+use ostrakon_supervisor::{Condition, RunnerEvent, StopKind};
 
 use super::bulletin::eagerness;
 use super::chunks::MESSAGE_BYTES_MAX;
@@ -26,8 +28,6 @@ use super::{
 };
 use crate::clock;
 use crate::host::{HostEvent, Notice, Orders, ServicePolicy, Steering};
-use crate::program::service::{Service, StampOutcome};
-use crate::program::{Condition, RunnerEvent, StopKind};
 use crate::untrusted::shorten;
 
 /// How often the bulletin is polled.

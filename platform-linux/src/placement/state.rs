@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use ostrakon_core::{Duration, VolumeId};
+use ostrakon_supervisor::service::Stamp;
 use ostrakon_sys::inspect;
 
 use super::stamps::StampRecord;
 use super::{CloneRecord, Directives};
-use crate::program::service::Stamp;
 
 const COPIED_DISK: &str = "copied-disk";
 const TRUSTED_DISK: &str = "trusted-disk";

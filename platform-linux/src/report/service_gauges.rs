@@ -2,9 +2,9 @@
 //! `metrics` feeds them the node's events, and writes them out.
 
 use ostrakon_core::Event;
+use ostrakon_supervisor::{Condition, RunnerEvent};
 
 use crate::host::{HostEvent, Notice};
-use crate::program::{Condition, RunnerEvent};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Health {
@@ -90,8 +90,9 @@ impl ServiceGauges {
 
 #[cfg(test)]
 mod tests {
+    use ostrakon_supervisor::End;
+
     use super::*;
-    use crate::program::End;
 
     #[test]
     fn ready_and_healthy_gauges_follow_checks() {

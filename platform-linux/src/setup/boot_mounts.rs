@@ -3,13 +3,13 @@
 
 use std::path::{Path, PathBuf};
 
+use ostrakon_supervisor::service::Filesystem;
 use ostrakon_sys::boot_mounts::{self, BootMount, Origin, mount_unit};
 use ostrakon_sys::device_tag;
 use ostrakon_sys::root::Root;
 
 use super::finding::TopicFindings;
 use super::{Cause, Findings, Hazard, Options, Topic, systemd};
-use crate::program::service::Filesystem;
 use crate::untrusted::shell_line;
 
 pub(super) fn examine(options: &Options, findings: &mut Findings) {

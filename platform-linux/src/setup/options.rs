@@ -9,6 +9,8 @@ use ostrakon_core::bounds::DEAD_AFTER_MIN;
 use ostrakon_core::store::{SeatHolder, SeatNumber};
 use ostrakon_core::{Config, Duration, FenceParam, Rid, VoterConfig};
 use ostrakon_mirror::UndoPolicy;
+use ostrakon_supervisor::service::{Filesystem, Launch, Service};
+use ostrakon_supervisor::{OnExit, ProcessSettings};
 use ostrakon_sys::leftovers::Disks;
 use ostrakon_sys::root::Root;
 use ostrakon_sys::runtime::RuntimeDir;
@@ -18,8 +20,6 @@ use crate::fence::coverage::Silencing;
 use crate::fence::{self, FenceAgent, Volatile};
 use crate::host::HookCommands;
 use crate::placement::Policy;
-use crate::program::service::{Filesystem, Launch, Service};
-use crate::program::{OnExit, ProcessSettings};
 use crate::{clock, machine};
 
 /// The options of a mount. `ostrakon mount --help` explains them.

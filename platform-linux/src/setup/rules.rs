@@ -5,12 +5,12 @@ use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
 
 use ostrakon_core::Duration;
+use ostrakon_supervisor::service::{Address, Launch, Ready, Service};
 use ostrakon_sys::leftovers::Disks;
 use ostrakon_sys::problem::Culprit;
 
 use super::{Cause, Findings, Options, ServiceOptions, Topic, commands};
 use crate::clock;
-use crate::program::service::{Address, Launch, Ready, Service};
 
 /// The shortest share of --fence-timeout-ms that an agent may have.
 const AGENT_TIME_MIN: Duration = Duration::from_millis(100);

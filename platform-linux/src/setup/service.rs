@@ -3,9 +3,10 @@
 
 use std::path::Path;
 
+use ostrakon_supervisor::service::{Launch, Service, User};
+use ostrakon_supervisor::{ProgramOptions, find_program, namespace};
+
 use super::{Cause, Findings, Hazard, Options, ServiceOptions, Topic, unit};
-use crate::program::service::{Launch, Service, User};
-use crate::program::{ProgramOptions, find_program, namespace};
 use crate::untrusted::shell_line;
 
 /// Checks the service, and returns how to run it. The caller sets `namespaces` from [`has_namespaces`].

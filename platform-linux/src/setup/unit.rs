@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use ostrakon_supervisor::service::{Filesystem, STOP_UNIT, Service};
 use ostrakon_sys::root::{CommandOutput, Root};
 
 use super::systemd::{STARTERS, may_run, units, with_starters};
 use super::{Cause, Findings, Hazard, Options, Topic};
-use crate::program::service::{Filesystem, STOP_UNIT, Service};
 use crate::untrusted::shell_line;
 
 const PROPERTIES: &str = "Id,LoadState,UnitFileState,KillMode,CollectMode,ConsistsOf,PropagatesStopTo,Type,ExecStop,\

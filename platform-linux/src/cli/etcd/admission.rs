@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use ostrakon_supervisor::service::User;
+
 use super::gateway::{Settings, Url};
 use crate::placement::roster::Admitted;
-use crate::program::service::User;
 use crate::setup::GatewayClients;
 use crate::untrusted::printable;
 

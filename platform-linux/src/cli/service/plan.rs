@@ -2,13 +2,13 @@
 //! fence it. This module only formats text.
 
 use humantime::format_duration;
+use ostrakon_supervisor::service::{Health, Launch, Ready};
+use ostrakon_supervisor::{OnExit, ProcessSettings, ProgramOptions};
 use ostrakon_sys::leftovers::Disks;
 
 use crate::clock;
 use crate::fence::coverage::Silencing;
 use crate::placement::Policy;
-use crate::program::service::{Health, Launch, Ready};
-use crate::program::{OnExit, ProcessSettings, ProgramOptions};
 use crate::untrusted::{printable_lines, shell_line};
 
 pub(in crate::cli) fn describe(

@@ -1,11 +1,11 @@
 //! Log events for the lifecycle of the service that `ostrakon run` manages: its start, readiness, health
 //! checks, stop and cleanup.
 
+use ostrakon_supervisor::service::StampOutcome;
+use ostrakon_supervisor::{Condition, End, Ending, Limit, RunnerEvent};
 use serde_json::json;
 
 use super::{Description, new_description};
-use crate::program::service::StampOutcome;
-use crate::program::{Condition, End, Ending, Limit, RunnerEvent};
 
 pub(super) fn describe_program(event: &RunnerEvent) -> Description {
     match event {

@@ -11,13 +11,13 @@ use ostrakon_core::{
     Term, Unmounted, VolumeId, store,
 };
 use ostrakon_harness::promises;
+use ostrakon_supervisor::{Condition, End, Ending, Limit, RunnerEvent};
 use serde_json::Value;
 
 use super::Narrator;
 use crate::fence::coverage::Silencing;
 use crate::fence::{FenceReport, How};
 use crate::host::{HookReport, HostEvent, Notice, Occasion, Wait, Waiting};
-use crate::program::{Condition, End, Ending, Limit, RunnerEvent};
 
 const KINDS: [&str; 1] = ["event"];
 

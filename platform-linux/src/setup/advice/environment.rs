@@ -1,8 +1,9 @@
 //! Preflight checks of the service's environment on this host: privileges, tools, health checks
 //! and address conflicts.
 
+use ostrakon_supervisor::service::Launch;
+
 use crate::fence::FenceEffect;
-use crate::program::service::Launch;
 use crate::setup::{Findings, Hazard, Level, Options, Setup, Topic, commands};
 
 /// Checks that the service cannot keep running after this host is fenced.
@@ -118,7 +119,7 @@ pub(super) fn commands(options: &Options, findings: &mut Findings) {
             .iter()
             .any(|shared| first.starts_with(&shared.directory));
 
-        if is_path && !is_shared && crate::program::find_program(first.as_ref()).is_none() {
+        if is_path && !is_shared && ostrakon_supervisor::find_program(first.as_ref()).is_none() {
             // A hook or a unit may mount it from a data disk.
             let may_appear = options.named_disks.iter().flatten().next().is_some();
             about.add(

@@ -1,9 +1,9 @@
 //! Checks the mounted network filesystems (*shares*), whose writes can delay or outlast a stop.
 
+use ostrakon_supervisor::service::Launch;
+use ostrakon_supervisor::{ReadOnlyShares, namespace};
 use ostrakon_sys::{kernel, mounted};
 
-use crate::program::service::Launch;
-use crate::program::{ReadOnlyShares, namespace};
 use crate::setup::hazard::Deployment;
 use crate::setup::{Findings, Hazard, Options, Topic};
 

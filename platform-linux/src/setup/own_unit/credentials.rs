@@ -1,12 +1,12 @@
 //! Runs checks with the groups and capabilities of a systemd unit that runs as root.
 //! Linux credentials are per thread, so the rest of `ostrakon check` keeps its privileges.
 
+use ostrakon_supervisor::service::find_group;
 use ostrakon_sys::problem::Problem;
 use rustix::process::{self, Gid};
 use rustix::thread::{self, CapabilitySet};
 
 use super::properties::Properties;
-use crate::program::service::find_group;
 
 pub(super) struct Credentials {
     pub(super) group: Gid,

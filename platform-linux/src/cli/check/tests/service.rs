@@ -127,7 +127,7 @@ fn checks_network_shares() {
 
 #[test]
 fn program_with_namespaces_starts_beside_an_unsafe_share() {
-    if !crate::program::namespace::are_granted().unwrap() {
+    if !ostrakon_supervisor::namespace::are_granted().unwrap() {
         return ostrakon_harness::skipped::note("a read-only share", "no namespaces, which take root");
     }
 

@@ -8,6 +8,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use std::{fmt, io};
 
+use ostrakon_linux_shim::clock;
 use ostrakon_sys::address::{self, HostAddress};
 use ostrakon_sys::kernel;
 use ostrakon_sys::netlink::Link;
@@ -15,7 +16,6 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::announce::announce;
-use crate::clock;
 
 /// How long an address lasts without a renewal. The kernel counts whole seconds.
 const LIFETIME: Duration = Duration::from_secs(2);
@@ -28,7 +28,7 @@ const ANNOUNCEMENTS: u32 = 4;
 
 /// An address, and its network interface.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Address {
+pub struct Address {
     /// The address.
     pub ip: IpAddr,
     prefix: u8,
@@ -36,15 +36,15 @@ pub(crate) struct Address {
     pub nic: String,
     /// How long the interface may be without a carrier.
     #[serde(default)]
-    pub(crate) carrier_delay: Duration,
+    pub carrier_delay: Duration,
 }
 
 impl Address {
     /// How long an address may stay after its last renewal.
-    pub(crate) const LINGERS: Duration = Duration::from_secs(LIFETIME.as_secs() + 1);
+    pub const LINGERS: Duration = Duration::from_secs(LIFETIME.as_secs() + 1);
 
     /// The default of `carrier_delay`.
-    pub(crate) const CARRIER_DELAY: Duration = Duration::from_secs(2);
+    pub const CARRIER_DELAY: Duration = Duration::from_secs(2);
 
     /// Parses `IP/PREFIX@INTERFACE`.
     fn parse(text: &str) -> Option<Self> {
@@ -68,7 +68,7 @@ impl Address {
     ///
     /// # Errors
     /// A message for the operator.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), String> {
         Link::named(&self.nic).map_err(|error| format!("{error}; `ip link` lists them"))?;
         self.refuse_address_of_host().map_err(|error| error.to_string())
     }
@@ -146,7 +146,7 @@ impl Address {
     }
 
     /// Removes the address, if a service has added it.
-    pub(in crate::program) fn remove(&self) -> io::Result<()> {
+    pub(crate) fn remove(&self) -> io::Result<()> {
         if self.on_this_host()?.all(|found| belongs_to_host(&found)) {
             Ok(())
         } else {
@@ -195,10 +195,10 @@ impl fmt::Display for Address {
 }
 
 /// A thread that renews addresses until this value is dropped, and then removes them.
-pub(in crate::program) struct Renewal(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
+pub(crate) struct Renewal(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
 
 impl Renewal {
-    pub(in crate::program) fn start(addresses: Vec<Address>) -> io::Result<Self> {
+    pub(crate) fn start(addresses: Vec<Address>) -> io::Result<Self> {
         let (keep_running, stopped) = mpsc::channel();
         let renew = move || renew_until_stopped(&addresses, &stopped);
         let thread = thread::Builder::new().name("ostrakon-address".to_owned());

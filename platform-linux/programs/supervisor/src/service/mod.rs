@@ -45,24 +45,26 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use address::Address;
+pub use address::Address;
 pub(super) use address::Renewal;
-pub(crate) use filesystem::Filesystem;
-pub(crate) use journal::rescue_journal;
-pub(crate) use launch::{Launch, STOP_UNIT};
-pub(crate) use ocf::Ocf;
-pub(crate) use ocf::Timeouts;
+pub use filesystem::Filesystem;
+pub use journal::rescue_journal;
+pub use launch::{Launch, STOP_UNIT};
+pub use ocf::Ocf;
+pub use ocf::Timeouts;
+pub(crate) use stamp::RENEWAL_SIGNAL;
+pub use stamp::StampCheck;
 pub(super) use stamp::VARIABLE as STAMP_VARIABLE;
-pub(crate) use stamp::{RENEWAL_SIGNAL, Stamp, StampCheck, StampOutcome};
-pub(crate) use steward::run as run_steward;
-pub(crate) use user::User;
-pub(crate) use user::find_group;
+pub use stamp::{Stamp, StampOutcome};
+pub use steward::run as run_steward;
+pub use user::User;
+pub use user::find_group;
 
 use super::{AnySignal, StopSignal};
 
 /// The internal first argument that makes ostrakon run as a steward. The supervisor adds the descriptor of a
 /// socket between the two, and the program follows.
-pub(crate) const STEWARD_ARGUMENT: &str = "__steward";
+pub const STEWARD_ARGUMENT: &str = "__steward";
 
 /// The steward's variable with the service as JSON. Other users could read an argument, and the
 /// parameters of an agent may be secret.
@@ -76,7 +78,7 @@ const MOUNT_TIME_MIN: Duration = Duration::from_secs(5);
 
 /// The parts of a service, apart from the program's command line.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Service {
+pub struct Service {
     /// Mounted in this order.
     pub filesystems: Vec<Filesystem>,
     /// Added after the filesystems.
@@ -97,7 +99,7 @@ pub(crate) struct Service {
 
 /// When a service is ready, and when it has failed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Health {
+pub struct Health {
     /// How readiness is detected.
     pub ready: Ready,
     /// How long the service may take to become ready.
@@ -127,7 +129,7 @@ impl Default for Health {
 
 /// The sign that a service is ready.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum, Serialize, Deserialize)]
-pub(crate) enum Ready {
+pub enum Ready {
     /// The first successful check. Without a check, the start of the program
     Check,
     /// The program sends READY=1 to NOTIFY_SOCKET, as for a systemd unit of Type=notify
@@ -136,14 +138,14 @@ pub(crate) enum Ready {
 
 impl Service {
     /// Whether the supervisor can run the program without a steward.
-    pub(crate) fn is_only_a_program(&self) -> bool {
+    pub fn is_only_a_program(&self) -> bool {
         let has_parts = !self.filesystems.is_empty() || !self.addresses.is_empty();
         !has_parts && !self.is_checked() && self.user.is_none() && self.health.ready == Ready::Check
     }
 
     /// The filesystems that only the service sees. Those of a systemd unit are mounted on the host, by a
     /// hook.
-    pub(crate) fn private_filesystems(&self) -> &[Filesystem] {
+    pub fn private_filesystems(&self) -> &[Filesystem] {
         match self.launch {
             Launch::Exec | Launch::Ocf(_) => &self.filesystems,
             Launch::Unit(_) => &[],
@@ -151,12 +153,12 @@ impl Service {
     }
 
     /// How long the mounts of all filesystems may take. They may have to replay a journal.
-    pub(crate) fn mount_time(&self) -> Duration {
+    pub fn mount_time(&self) -> Duration {
         self.health.ready_time.max(MOUNT_TIME_MIN)
     }
 
     /// Whether anything checks the health of the program while it runs.
-    pub(crate) fn is_checked(&self) -> bool {
+    pub fn is_checked(&self) -> bool {
         self.health.check.is_some() || self.launch != Launch::Exec
     }
 

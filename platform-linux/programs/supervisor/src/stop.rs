@@ -11,6 +11,7 @@ use std::os::fd::OwnedFd;
 use std::thread;
 
 use ostrakon_core::{Duration, Instant};
+use ostrakon_linux_shim::clock;
 use ostrakon_sys::pipes::{self, PipeEnd, PipeId};
 use ostrakon_sys::processes::{self, Process, ProcessId};
 use rustix::event::{PollFd, PollFlags, Timespec};
@@ -18,7 +19,6 @@ use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
 
 use super::wire::Report;
-use crate::clock;
 
 /// How often the remaining processes are listed. The kernel reports neither an adoption nor a new session.
 pub(super) const SCAN_INTERVAL: Duration = Duration::from_millis(50);

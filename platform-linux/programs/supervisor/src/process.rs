@@ -19,21 +19,21 @@ const STRING_BYTES_MAX: usize = 120 << 10;
 
 /// Additions to [`ProgramOptions`](super::ProgramOptions).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct ProcessSettings {
+pub struct ProcessSettings {
     /// Further variables of the program and its check.
-    pub(crate) environment: Vec<(String, String)>,
+    pub environment: Vec<(String, String)>,
     /// Replaces the stop signal of the service.
-    pub(crate) stop_signal: Option<AnySignal>,
+    pub stop_signal: Option<AnySignal>,
 }
 
 impl ProcessSettings {
-    pub(crate) fn stop_signal(&self, service: &Service) -> AnySignal {
+    pub fn stop_signal(&self, service: &Service) -> AnySignal {
         self.stop_signal.unwrap_or(service.stop_signal.into())
     }
 
     /// Refuses what the kernel would not pass to the supervisor. The settings and the service each travel in one
     /// variable.
-    pub(crate) fn check_sizes(&self, service: &Service, command: &[OsString]) -> Result<(), String> {
+    pub fn check_sizes(&self, service: &Service, command: &[OsString]) -> Result<(), String> {
         let service_bytes = service.variable().map_or(0, |(_, json)| json.len());
         let longest_argument = command.iter().map(|word| word.len()).max().unwrap_or(0);
 

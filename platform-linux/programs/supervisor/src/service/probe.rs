@@ -17,7 +17,7 @@ impl Service {
     ///
     /// # Errors
     /// A message for the operator, if the resource runs.
-    pub(crate) fn probe(&self, volume: VolumeId) -> Result<(), Problem> {
+    pub fn probe(&self, volume: VolumeId) -> Result<(), Problem> {
         let Launch::Ocf(ocf) = &self.launch else {
             return Ok(());
         };

@@ -11,17 +11,17 @@ use rustix::process::{Gid, Uid};
 use serde::{Deserialize, Serialize};
 
 use super::launch::helper_command;
-use crate::program::ProcessSettings;
+use crate::ProcessSettings;
 
 /// How long a directory service may take to answer.
 const LOOKUP_TIME: Duration = Duration::from_secs(60);
 
 /// An account of this host.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct User {
+pub struct User {
     /// The name of the account.
     pub name: String,
-    pub(crate) uid: u32,
+    pub uid: u32,
     gid: String,
     home: String,
 }
@@ -31,7 +31,7 @@ impl User {
     ///
     /// # Errors
     /// If there is no such account.
-    pub(crate) fn find(name: &str) -> Result<Self, Problem> {
+    pub fn find(name: &str) -> Result<Self, Problem> {
         match lookup("getent", "passwd", name)?.split(':').collect::<Vec<_>>()[..] {
             [name, _, uid, gid, _, home, ..] => Ok(Self {
                 name: name.to_owned(),
@@ -47,7 +47,7 @@ impl User {
     }
 
     /// This user, or else the present one, with another main group.
-    pub(crate) fn with_group(user: Option<Self>, group: &str) -> Result<Self, Problem> {
+    pub fn with_group(user: Option<Self>, group: &str) -> Result<Self, Problem> {
         let gid = find_group(group)?;
         let user = user.map_or_else(|| Self::find(&rustix::process::getuid().as_raw().to_string()), Ok)?;
         Ok(Self {
@@ -101,7 +101,7 @@ impl User {
 }
 
 /// Looks a group up, by its name or number.
-pub(crate) fn find_group(group: &str) -> Result<Gid, Problem> {
+pub fn find_group(group: &str) -> Result<Gid, Problem> {
     let found = lookup("getent", "group", group)?;
     let gid = found.split(':').nth(2);
     let gid = gid.ok_or_else(|| {

@@ -33,7 +33,7 @@ const TO_MOUNT: [CapabilitySet; 2] = [CapabilitySet::SYS_ADMIN, CapabilitySet::M
 ///
 /// # Errors
 /// Any error other than a missing permission or feature.
-pub(crate) fn are_granted() -> io::Result<bool> {
+pub fn are_granted() -> io::Result<bool> {
     let try_all = || -> io::Result<()> {
         kernel::unshare(UnshareFlags::NEWPID)?;
         enter_mount_namespace(false)

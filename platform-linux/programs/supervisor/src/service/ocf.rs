@@ -34,7 +34,7 @@ const DEGRADED_PROMOTED: i32 = 191;
 
 /// An OCF resource agent with its parameters.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Ocf {
+pub struct Ocf {
     provider: String,
     agent: String,
     /// Names and values.
@@ -43,15 +43,15 @@ pub(crate) struct Ocf {
     pub(super) is_contained: bool,
     /// Per-action timeouts. For the agent, they override the service's general timeouts.
     #[serde(default)]
-    pub(crate) timeouts: Timeouts,
+    pub timeouts: Timeouts,
 }
 
 /// Time limits of the actions of an agent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Timeouts {
-    pub(crate) start: Option<Duration>,
-    pub(crate) monitor: Option<Duration>,
-    pub(crate) stop: Option<Duration>,
+pub struct Timeouts {
+    pub start: Option<Duration>,
+    pub monitor: Option<Duration>,
+    pub stop: Option<Duration>,
 }
 
 impl Ocf {
@@ -61,7 +61,7 @@ impl Ocf {
 
     /// The same agent with these settings.
     #[must_use]
-    pub(crate) fn with(&self, parameters: Vec<(String, String)>, is_contained: bool) -> Self {
+    pub fn with(&self, parameters: Vec<(String, String)>, is_contained: bool) -> Self {
         Self {
             parameters,
             is_contained,
@@ -70,7 +70,7 @@ impl Ocf {
     }
 
     /// The file of the agent.
-    pub(crate) fn path(&self) -> PathBuf {
+    pub fn path(&self) -> PathBuf {
         Self::root()
             .join("resource.d")
             .join(&self.provider)
@@ -78,7 +78,7 @@ impl Ocf {
     }
 
     /// Asks the agent for the time limits that it advises. The error says why there is no advice.
-    pub(crate) fn advised_timeouts(&self) -> Result<Timeouts, String> {
+    pub fn advised_timeouts(&self) -> Result<Timeouts, String> {
         let command = outside_service(&self.call("meta-data", META_DATA_TIME, "meta-data"));
         let output =
             child::run(command, "", META_DATA_TIME).map_err(|error| format!("cannot be run: {error}"))?;
@@ -158,7 +158,7 @@ impl Timeouts {
     }
 
     /// These limits, and the `advised` ones for the other actions.
-    pub(crate) fn or(self, advised: Self) -> Self {
+    pub fn or(self, advised: Self) -> Self {
         Self {
             start: self.start.or(advised.start),
             monitor: self.monitor.or(advised.monitor),

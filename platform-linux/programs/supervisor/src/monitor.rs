@@ -15,6 +15,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ostrakon_core::{Ballot, Duration};
+use ostrakon_linux_shim::clock;
+use ostrakon_linux_shim::stderr_log::log_error;
 use ostrakon_sys::devices::{self, Device};
 use ostrakon_sys::kernel;
 use ostrakon_sys::leftovers::{
@@ -31,8 +33,6 @@ use super::runner::{EventSink, send_command};
 use super::service::{Address, Renewal, User};
 use super::wire::{Condition, Ending, Report, SupervisorCommand};
 use super::{End, ProgramOptions, RunnerEvent, supervisor};
-use crate::clock;
-use crate::stderr_log::log_error;
 
 /// The interval of SIGCONT, which bounds how long SIGSTOP can halt a supervisor.
 const THAW_INTERVAL: Timespec = Timespec {

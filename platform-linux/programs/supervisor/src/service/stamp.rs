@@ -15,6 +15,8 @@ use std::os::unix::net::UnixStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ostrakon_linux_shim::stderr_log::log_error;
+use ostrakon_linux_shim::untrusted::shorten;
 use ostrakon_sys::block_device::Sysfs;
 use ostrakon_sys::devices;
 use rustix::fs::{FsWord, XattrFlags, fgetxattr, fsetxattr};
@@ -22,8 +24,6 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::Filesystem;
-use crate::stderr_log::log_error;
-use crate::untrusted::shorten;
 
 /// Asks the steward to renew the stamp at once. A process without a handler ignores this signal.
 pub(crate) const RENEWAL_SIGNAL: i32 = signal_hook::consts::SIGURG;
@@ -44,7 +44,7 @@ const DIRECTORY_CHARS_MAX: usize = 44;
 const ALWAYS_JOURNALLED: [FsWord; 2] = [libc::XFS_SUPER_MAGIC as _, libc::BTRFS_SUPER_MAGIC as _];
 
 /// The steward's variable with the [`StampCheck`] as JSON.
-pub(in crate::program) const VARIABLE: &str = "OSTRAKON_STAMP_CHECK";
+pub(crate) const VARIABLE: &str = "OSTRAKON_STAMP_CHECK";
 
 /// The service's user can neither see nor change an attribute in this namespace.
 const ATTRIBUTE: &str = "trusted.ostrakon.stamp";
@@ -54,7 +54,7 @@ const VALUE_BYTES_MAX: usize = 128;
 
 /// Orders the states of a filesystem: the leader's term, and a counter for restarts and renewals within it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
-pub struct Stamp(pub(crate) u64, pub(crate) u64);
+pub struct Stamp(pub u64, pub u64);
 
 impl Stamp {
     const fn next(self) -> Self {
@@ -67,7 +67,7 @@ impl Stamp {
     }
 
     /// Whether both stamps are from one run of the service.
-    pub(crate) const fn has_same_start(self, other: Self) -> bool {
+    pub const fn has_same_start(self, other: Self) -> bool {
         self.0 == other.0 && self.1 >> RENEWAL_BITS == other.1 >> RENEWAL_BITS
     }
 
@@ -85,11 +85,11 @@ impl Stamp {
 
 /// What the node knows of the last start.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct StampCheck {
-    pub(crate) volume: String,
-    pub(crate) newest: Stamp,
+pub struct StampCheck {
+    pub volume: String,
+    pub newest: Stamp,
     /// The mount points of the filesystems that must have that stamp, or a newer one.
-    pub(crate) directories: Vec<String>,
+    pub directories: Vec<String>,
 }
 
 /// The result of a [`StampCheck`].
@@ -112,7 +112,7 @@ impl StampCheck {
         Some((check, std::env::var("OSTRAKON_TERM").ok()?.parse().ok()?))
     }
 
-    pub(in crate::program) fn to_json(&self) -> String {
+    pub(crate) fn to_json(&self) -> String {
         serde_json::to_string(self).expect("the check has only text and numbers")
     }
 
@@ -311,12 +311,12 @@ fn refusal(directory: &str, found: Option<Stamp>) -> String {
 
 impl StampOutcome {
     /// Whether any filesystem has the new stamp.
-    pub(crate) const fn has_stamped(&self) -> bool {
+    pub const fn has_stamped(&self) -> bool {
         matches!(self, Self::Stamped(_, directories) | Self::Renewed(_, directories) if !directories.is_empty())
     }
 
     /// Adds the remedy to the cause of a refusal.
-    pub(crate) fn with_remedy(cause: &str) -> String {
+    pub fn with_remedy(cause: &str) -> String {
         format!(
             "{cause}. Attach the shared disk and run `ostrakon cleanup`, or accept its data with `ostrakon \
              trust-disk` on that host"

@@ -8,14 +8,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
+use ostrakon_linux_shim::stderr_log::log_error;
 use ostrakon_sys::mount_table::{Mount, MountTable, MountWatch};
 use ostrakon_sys::{kernel, mounted};
 
-use crate::stderr_log::log_error;
-
 /// Which of the host's shares a program sees as read-only.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub(crate) enum ReadOnlyShares {
+pub enum ReadOnlyShares {
     None,
     /// Those that are mounted `soft`, or served by a FUSE daemon. A write may reach the server after its call has ended.
     Soft,
@@ -24,7 +23,7 @@ pub(crate) enum ReadOnlyShares {
 }
 
 impl ReadOnlyShares {
-    pub(crate) fn includes(self, mount: &Mount) -> bool {
+    pub fn includes(self, mount: &Mount) -> bool {
         let is_included = match self {
             Self::None => false,
             Self::Soft => {

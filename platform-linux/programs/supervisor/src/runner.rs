@@ -153,11 +153,11 @@ pub(super) type EventSink = Arc<dyn Fn(RunnerEvent) + Send + Sync>;
 ///
 /// In each event loop iteration, call [`next_event`](Self::next_event) until it returns nothing. Then
 /// call [`lead`](Self::lead) or [`stop`](Self::stop).
-pub(crate) struct Runner {
+pub struct Runner {
     options: ProgramOptions,
     process: ProcessSettings,
     /// What the next start checks on the filesystems.
-    pub(crate) stamp_check: Option<StampCheck>,
+    pub stamp_check: Option<StampCheck>,
     environment: Vec<(&'static str, String)>,
     /// Length of the lease, if leadership is leased.
     lease: Option<Duration>,
@@ -178,7 +178,7 @@ pub(crate) struct Runner {
 impl Runner {
     /// `lock` is the node's lock file, and `environment` is for the program. `wake` is called when there
     /// is an event.
-    pub(crate) fn new(
+    pub fn new(
         options: ProgramOptions,
         lease: Option<Duration>,
         write_time_max: Duration,
@@ -220,17 +220,13 @@ impl Runner {
     }
 
     /// Applies from the next start of the program.
-    pub(crate) fn set_process(&mut self, process: ProcessSettings) {
+    pub fn set_process(&mut self, process: ProcessSettings) {
         self.process = process;
     }
 
     /// The next event of the program, with a reason if it is a failure. `is_left_alone` is set during
     /// maintenance, for example, and keeps failed health checks from stopping the program.
-    pub(crate) fn next_event(
-        &mut self,
-        now: Instant,
-        is_left_alone: bool,
-    ) -> Option<(RunnerEvent, Option<String>)> {
+    pub fn next_event(&mut self, now: Instant, is_left_alone: bool) -> Option<(RunnerEvent, Option<String>)> {
         let is_stopping = self.run.as_ref().is_some_and(|run| run.stop_by.is_some());
         // The checks of a program that stops are meaningless.
         let counts = |event: &RunnerEvent| !is_stopping || !matches!(event, RunnerEvent::Condition(_));
@@ -265,7 +261,7 @@ impl Runner {
     }
 
     /// The action when the program has failed.
-    pub(crate) const fn on_exit(&self) -> OnExit {
+    pub const fn on_exit(&self) -> OnExit {
         self.options.on_exit
     }
 
@@ -298,7 +294,7 @@ impl Runner {
     }
 
     /// Whether a process of the program hangs in the kernel, and so cannot be killed.
-    pub(crate) fn is_stuck(&self, now: Instant) -> bool {
+    pub fn is_stuck(&self, now: Instant) -> bool {
         self.stuck_at().is_some_and(|at| now >= at)
     }
 
@@ -313,12 +309,12 @@ impl Runner {
 
     /// Call this when the service moves to this host: another host may have written to its disks, so
     /// their caches must be purged. `has_hook` means that --on-elected runs first, and does that purge.
-    pub(crate) fn begin(&self, has_hook: bool) {
+    pub fn begin(&self, has_hook: bool) {
         self.is_purged.store(has_hook, Ordering::SeqCst);
     }
 
     /// Starts the program or extends its deadline, as this host leads under `ballot` until `until`.
-    pub(crate) fn lead(&mut self, now: Instant, ballot: Ballot, until: Instant) {
+    pub fn lead(&mut self, now: Instant, ballot: Ballot, until: Instant) {
         let deadline = self.run_deadline(until);
         match &mut self.run {
             // The run belongs to an earlier leadership of this host, so kill it at once.
@@ -342,7 +338,7 @@ impl Runner {
     }
 
     /// Lets the program run until `until`, but not longer.
-    pub(crate) fn renew(&mut self, until: Instant) {
+    pub fn renew(&mut self, until: Instant) {
         let deadline = self.run_deadline(until);
         if let Some(run) = self.run.as_mut().filter(|run| run.deadline != deadline) {
             run.deadline = deadline;
@@ -365,7 +361,7 @@ impl Runner {
     }
 
     /// Asks the program to stop. It is killed at `by` or after its stop timeout, whichever is earlier.
-    pub(crate) fn stop(&mut self, now: Instant, by: Instant, kind: StopKind) {
+    pub fn stop(&mut self, now: Instant, by: Instant, kind: StopKind) {
         let timeout_at = now + self.options.stop_time(kind);
         let Some(run) = &mut self.run else { return };
 
@@ -392,24 +388,24 @@ impl Runner {
     }
 
     /// Passes a signal on to the program.
-    pub(crate) fn signal(&self, signal: i32) {
+    pub fn signal(&self, signal: i32) {
         if let Some(run) = &self.run {
             send_command(&run.socket, SupervisorCommand::Signal(signal));
         }
     }
 
     /// Asks the steward for a new stamp on the filesystems.
-    pub(crate) fn renew_stamp(&self) {
+    pub fn renew_stamp(&self) {
         self.signal(RENEWAL_SIGNAL);
     }
 
     /// Whether no process of the program is left.
-    pub(crate) const fn is_idle(&self) -> bool {
+    pub const fn is_idle(&self) -> bool {
         self.run.is_none()
     }
 
     /// The latest time for the next call of [`lead`](Self::lead).
-    pub(crate) fn next_deadline(&self, now: Instant) -> Option<Instant> {
+    pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
         let restart_at = self.is_idle().then_some(self.restart_at);
         restart_at.or(self.stuck_at()).filter(|&at| at > now)
     }
@@ -505,7 +501,7 @@ mod tests {
     use ostrakon_sys::runtime::RuntimeDir;
 
     use super::*;
-    use crate::program::service::{Health, Service};
+    use crate::service::{Health, Service};
 
     const CLEANUP_TIME: Duration = Duration::from_secs(10);
 
@@ -519,7 +515,7 @@ mod tests {
                 addresses: Vec::new(),
                 launch: Launch::Exec,
                 user: None,
-                stop_signal: crate::program::StopSignal::Term,
+                stop_signal: crate::StopSignal::Term,
                 stop_time: std::time::Duration::ZERO,
                 unplanned_stop_time: std::time::Duration::ZERO,
                 health: Health::default(),
@@ -527,7 +523,7 @@ mod tests {
             on_exit: OnExit::Resign,
             device: "/dev/null".into(),
             block_devices: true,
-            read_only_shares: crate::program::ReadOnlyShares::None,
+            read_only_shares: crate::ReadOnlyShares::None,
             namespaces: true,
             disks: ostrakon_sys::leftovers::Disks::All,
         };

@@ -9,12 +9,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::ocf::{self, Ocf};
-use crate::program::process;
+use crate::process;
 
 /// A script that stops the unit `$0`, and fails if something may be left. `systemctl stop` alone
 /// succeeds even if a stop command has failed, or a process remains in the control group.
 /// `systemctl daemon-reload` erases the results, so a failed unit must show that its last step ran.
-pub(crate) const STOP_UNIT: &str = r#"systemctl stop --quiet -- "$0" || exit
+pub const STOP_UNIT: &str = r#"systemctl stop --quiet -- "$0" || exit
 left='^ControlGroup=.|ignore_errors=no.*status=[1-9]'
 ! systemctl is-failed --quiet -- "$0" || left="$left|^ExecStopPost=.*ignore_errors=no.*code=.null"
 shown=$(systemctl show --property=ControlGroup,ExecStop,ExecStopPost -- "$0") || exit
@@ -22,7 +22,7 @@ shown=$(systemctl show --property=ControlGroup,ExecStop,ExecStopPost -- "$0") ||
 
 /// How the program of a service is started and stopped.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Launch {
+pub enum Launch {
     /// The program stays in the foreground, and a signal stops it. Also used for a service that has only
     /// floating IPs.
     Exec,
@@ -54,7 +54,7 @@ impl Action {
 impl Launch {
     /// Whether this is an OCF agent whose resource may escape the namespaces. Such a resource is only
     /// known to be gone if `stop` succeeds after `start` has finished.
-    pub(crate) const fn is_open_agent(&self) -> bool {
+    pub const fn is_open_agent(&self) -> bool {
         matches!(self, Self::Ocf(ocf) if !ocf.is_contained)
     }
 

@@ -23,6 +23,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ostrakon_core::{Duration, Instant};
+use ostrakon_linux_shim::clock;
+use ostrakon_linux_shim::stderr_log::log_error;
 use ostrakon_sys::leftovers::claims::{BUSY_INTERVAL, BUSY_TIME};
 use ostrakon_sys::{kernel, leftovers, memory_lock, mounted, processes, runtime};
 use rustix::event::{PollFd, PollFlags, Timespec};
@@ -39,8 +41,6 @@ use super::shares::{ReadOnlyShares, ShareGuard};
 use super::stop::{self, SCAN_INTERVAL, Stop, WaitNotice};
 use super::wire::{Ending, Lines, Report, RunDeadline, SupervisorCommand};
 use super::{ProcessSettings, service};
-use crate::clock;
-use crate::stderr_log::log_error;
 
 /// Exit code of the supervisor: the program ended in time.
 pub(super) const IN_TIME: u8 = 0;
@@ -166,7 +166,7 @@ struct Supervisor {
 }
 
 /// Supervises one run of a program. Returns the exit code.
-pub(super) fn run(mode: Mode<'_>, command: Vec<OsString>) -> u8 {
+pub(crate) fn run(mode: Mode<'_>, command: Vec<OsString>) -> u8 {
     match Supervisor::start(mode, command).and_then(|mut supervisor| supervisor.supervise()) {
         Ok(code) => code,
         Err(error) => {

@@ -109,7 +109,7 @@ pub enum Ending {
 
 impl Ending {
     /// The exit code that a shell would return.
-    pub(crate) const fn exit_code(self) -> u8 {
+    pub const fn exit_code(self) -> u8 {
         match self {
             Self::Code(code) => code as u8,
             Self::Signal(signal) => 128_u8.wrapping_add(signal as u8),

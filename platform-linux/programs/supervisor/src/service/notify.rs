@@ -11,13 +11,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use ostrakon_linux_shim::untrusted::printable;
 use ostrakon_sys::kernel::{self, Sender};
 use ostrakon_sys::processes;
 use rustix::event::{PollFd, PollFlags};
 use rustix::process::Pid;
 use tempfile::TempDir;
-
-use crate::untrusted::printable;
 
 /// Longest message, as in systemd.
 const MESSAGE_BYTES_MAX: usize = 4096;

@@ -25,13 +25,13 @@ const POLL_INTERVAL: Timespec = Timespec {
 
 /// A filesystem on a shared disk, and its mount point.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Filesystem {
+pub struct Filesystem {
     /// The block device.
     pub device: String,
     /// The mount point.
     pub directory: String,
     /// The type. `None` lets `mount` find it.
-    pub(crate) kind: Option<String>,
+    pub kind: Option<String>,
     options: Vec<String>,
 }
 
@@ -40,7 +40,7 @@ impl Filesystem {
     ///
     /// # Errors
     /// A message for the operator.
-    pub(crate) fn check_device(&self) -> Result<(), Problem> {
+    pub fn check_device(&self) -> Result<(), Problem> {
         let missing = "no such block device; expected a name from /dev/disk/by-id";
         devices::block_device(&self.device).ok_or(missing)?;
         if self.is_mounted_here() {
@@ -53,7 +53,7 @@ impl Filesystem {
     }
 
     /// Whether the mount table of this process has the device.
-    pub(crate) fn is_mounted_here(&self) -> bool {
+    pub fn is_mounted_here(&self) -> bool {
         devices::block_device(&self.device).is_some_and(|device| mounted::mounted_here().contains(&device))
     }
 
@@ -61,7 +61,7 @@ impl Filesystem {
     ///
     /// # Errors
     /// A message for the operator.
-    pub(crate) fn check_directory(&self, earlier: &[Self]) -> Result<(), String> {
+    pub fn check_directory(&self, earlier: &[Self]) -> Result<(), String> {
         let directory = Path::new(&self.directory);
         let is_nested = earlier
             .iter()
@@ -120,7 +120,7 @@ impl Filesystem {
     }
 
     /// The command that mounts this filesystem.
-    pub(crate) fn mount_command(&self) -> Vec<String> {
+    pub fn mount_command(&self) -> Vec<String> {
         let mut command = vec!["mount".to_owned()];
         if !self.options.iter().any(|option| option == "ro") {
             // Otherwise `mount` falls back to `ro` on a write-protected disk.

@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use ostrakon_linux_shim::stderr_log::log_error;
 use ostrakon_sys::kernel;
 use ostrakon_sys::netlink::Link;
 use rustix::fd::OwnedFd;
@@ -15,7 +16,6 @@ use rustix::net::sockopt::{Timeout, set_socket_timeout};
 
 use super::Address;
 use super::announce::{ADVERTISEMENT, ARP_REQUEST, TARGET_OPTION, send_to_neighbours};
-use crate::stderr_log::log_error;
 
 /// How long an answer is waited for.
 const ANSWER_TIME: Duration = Duration::from_millis(300);
@@ -74,7 +74,7 @@ fn probe_forever(addresses: &[Address]) {
 
 impl Address {
     /// The hardware address of another machine that answers for this address.
-    pub(crate) fn conflicting_mac(&self) -> io::Result<Option<String>> {
+    pub fn conflicting_mac(&self) -> io::Result<Option<String>> {
         let link = Link::named(&self.nic)?;
         let Some(mac) = link.mac else { return Ok(None) };
         // Linux answers on each of its interfaces for the addresses of all.

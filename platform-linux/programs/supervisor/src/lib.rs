@@ -1,6 +1,7 @@
-//! Runs the user's program while this node leads, and only then. The event loop controls it through a
-//! [`Runner`]. Between the node and the program sits a *supervisor*, a small process that lives for one
-//! run:
+//! Runs the user's program while this node leads, and only then. It is built on `ostrakon-sys`.
+//!
+//! The event loop controls the program through a [`Runner`]. Between the node and the program sits a
+//! *supervisor*, a small process that lives for one run:
 //!
 //! ```text
 //! ostrakon run ── supervisor ── PROGRAM (its own process group) ── processes that it starts
@@ -30,14 +31,19 @@
 //! - [`namespace`]: the mount namespace, and what the program mounts in it.
 //! - `shares`: the network filesystems that are read-only there.
 
+#![allow(
+    missing_docs,
+    reason = "only the other crates of `ostrakon-linux` use this interface"
+)]
+
 mod holder;
 mod job;
 mod keeper;
 mod monitor;
-pub(crate) mod namespace;
+pub mod namespace;
 mod process;
 mod runner;
-pub(crate) mod service;
+pub mod service;
 mod shares;
 mod signal;
 mod stop;
@@ -51,24 +57,26 @@ use clap::ValueEnum;
 use ostrakon_sys::leftovers::Disks;
 use rustix::fs::Access;
 
-pub(crate) use holder::{Holder, HolderEnd, HolderSocket};
-pub(crate) use keeper::{KEEPER_ARGUMENT, LOCK_SUPERVISOR_ARGUMENT, run_keeper, run_lock_supervisor};
-pub(crate) use process::ProcessSettings;
-pub(crate) use runner::{End, Limit, Runner, RunnerEvent};
-pub(crate) use shares::ReadOnlyShares;
-pub(crate) use signal::AnySignal;
-pub(crate) use wire::{Condition, Ending};
+pub use holder::{Holder, HolderEnd, HolderSocket};
+pub use keeper::{KEEPER_ARGUMENT, LOCK_SUPERVISOR_ARGUMENT, run_keeper, run_lock_supervisor};
+pub use process::ProcessSettings;
+pub use runner::Limit;
+pub use runner::{End, Runner, RunnerEvent};
+pub use shares::ReadOnlyShares;
+pub use signal::AnySignal;
+pub use wire::Condition;
+pub use wire::Ending;
 
 /// The internal first argument that makes ostrakon run as a supervisor. It is followed by the lock file,
 /// whether block devices are allowed, the stop signal, and the program.
-pub(crate) const SUPERVISOR_ARGUMENT: &str = "__supervise";
+pub const SUPERVISOR_ARGUMENT: &str = "__supervise";
 
 /// Argument of a supervisor whose program may use block devices.
 const WITH_BLOCK_DEVICES: &str = "block-devices";
 
 /// The action when the program ends by itself, or fails its checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
-pub(crate) enum OnExit {
+pub enum OnExit {
     /// This host resigns, and another one takes over. It stays in the cluster and may be elected again
     Resign,
     /// This host restarts the program, after a delay that doubles from 1 s to 30 s
@@ -80,7 +88,7 @@ pub(crate) enum OnExit {
 /// The signal that asks the program to end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum, serde::Serialize, serde::Deserialize)]
 #[value(rename_all = "UPPER")]
-pub(crate) enum StopSignal {
+pub enum StopSignal {
     /// What most programs expect
     Term,
     /// For PostgreSQL: clients are disconnected, and nothing is lost
@@ -91,7 +99,7 @@ pub(crate) enum StopSignal {
 
 /// Why the program stops, which decides its stop timeout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum StopKind {
+pub enum StopKind {
     /// An operator has asked for it: a switchover, `standby`, or a signal to the node.
     Planned,
     /// The service or its host has failed.
@@ -100,7 +108,7 @@ pub(crate) enum StopKind {
 
 /// A program, and how to run it.
 #[derive(Clone, Debug)]
-pub(crate) struct ProgramOptions {
+pub struct ProgramOptions {
     /// The program and its arguments. Empty for an OCF agent, a systemd unit, or only floating IPs.
     pub command: Vec<OsString>,
     /// What to do when the program ends by itself.
@@ -122,12 +130,12 @@ pub(crate) struct ProgramOptions {
 
 impl ProgramOptions {
     /// `false` for a service that consists only of IP addresses.
-    pub(crate) fn has_program(&self) -> bool {
+    pub fn has_program(&self) -> bool {
         !self.command.is_empty() || self.service.launch != service::Launch::Exec
     }
 
     /// How long the program may take to end after it was asked to.
-    pub(crate) const fn stop_time(&self, kind: StopKind) -> ostrakon_core::Duration {
+    pub const fn stop_time(&self, kind: StopKind) -> ostrakon_core::Duration {
         let time = match kind {
             StopKind::Planned => self.service.stop_time,
             StopKind::Unplanned => self.service.unplanned_stop_time,
@@ -138,7 +146,7 @@ impl ProgramOptions {
 
 /// The supervisor's `main`: takes the arguments after [`SUPERVISOR_ARGUMENT`], and returns the exit code.
 #[doc(alias = "supervise")]
-pub(crate) fn keep(mut arguments: impl Iterator<Item = OsString>) -> u8 {
+pub fn keep(mut arguments: impl Iterator<Item = OsString>) -> u8 {
     let lock = PathBuf::from(arguments.next().unwrap_or_default());
     let block_devices = arguments.next().is_some_and(|word| word == WITH_BLOCK_DEVICES);
     let shares = arguments.next().unwrap_or_default();
@@ -176,7 +184,7 @@ fn reenter_working_dir() -> Result<(), String> {
 }
 
 /// Finds a program by its path or in PATH. `None` if there is none that this user may execute.
-pub(crate) fn find_program(program: &Path) -> Option<PathBuf> {
+pub fn find_program(program: &Path) -> Option<PathBuf> {
     let executable = |path: &Path| path.is_file() && rustix::fs::access(path, Access::EXEC_OK).is_ok();
     // As in a shell, a name with a slash is a path, and is not looked up in PATH.
     if program.components().count() > 1 || program.is_absolute() {

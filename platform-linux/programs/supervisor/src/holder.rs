@@ -17,6 +17,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ostrakon_core::Instant;
+use ostrakon_linux_shim::clock;
+use ostrakon_linux_shim::stderr_log::log_error;
 use ostrakon_sys::{kernel, processes};
 use rustix::process::{Pid, Signal, WaitOptions};
 
@@ -24,12 +26,10 @@ use super::keeper;
 use super::runner::send_command;
 use super::supervisor::pause_between_kills;
 use super::wire::{Ending, Report, RunDeadline, SupervisorCommand};
-use crate::clock;
-use crate::stderr_log::log_error;
 
 /// How the program of a lock has ended.
 #[derive(Debug)]
-pub(crate) enum HolderEnd {
+pub enum HolderEnd {
     Ended(Ending),
     /// The program could not be started.
     Failed(String),
@@ -41,7 +41,7 @@ pub(crate) enum HolderEnd {
 
 /// The program of a lock. Dropping this kills all its processes, and waits until they are gone.
 #[derive(Debug)]
-pub(crate) struct Holder {
+pub struct Holder {
     supervisor: HolderSocket,
     keeper: Child,
     /// Children that this process has inherited from a shell's `exec`. They are not the program's.
@@ -50,7 +50,7 @@ pub(crate) struct Holder {
 
 /// The connection to the supervisor of a [`Holder`].
 #[derive(Clone, Debug)]
-pub(crate) struct HolderSocket {
+pub struct HolderSocket {
     stream: Arc<UnixStream>,
     /// The supervisor has reported that no process of the program is left.
     is_program_gone: Arc<AtomicBool>,
@@ -59,7 +59,7 @@ pub(crate) struct HolderSocket {
 impl Holder {
     /// Starts the keeper and the supervisor, but not the program. They take some milliseconds to start, for
     /// which the lock need not be held.
-    pub(crate) fn prepare(program: &[OsString], lock_name: &OsStr) -> io::Result<Self> {
+    pub fn prepare(program: &[OsString], lock_name: &OsStr) -> io::Result<Self> {
         processes::require_child_lists()?;
         let own = rustix::process::getpid();
         rustix::process::set_child_subreaper(Some(own))?;
@@ -82,28 +82,28 @@ impl Holder {
     }
 
     /// Whether the keeper and the supervisor still wait for the start.
-    pub(crate) fn is_prepared(&mut self) -> bool {
+    pub fn is_prepared(&mut self) -> bool {
         matches!(self.keeper.try_wait(), Ok(None))
     }
 
     /// Starts the program, which is killed at `until`. It gets the fencing token in `OSTRAKON_LOCK_TOKEN`.
-    pub(crate) fn start(&self, token: u64, until: Instant) {
+    pub fn start(&self, token: u64, until: Instant) {
         self.extend(until);
         send_command(&self.supervisor.stream, SupervisorCommand::Token(token));
         send_command(&self.supervisor.stream, SupervisorCommand::Start);
     }
 
-    pub(crate) fn socket(&self) -> HolderSocket {
+    pub fn socket(&self) -> HolderSocket {
         self.supervisor.clone()
     }
 
     /// Whether the keeper was killed. It exits by itself only when the program is gone.
-    pub(crate) fn has_lost_keeper(&mut self) -> io::Result<bool> {
+    pub fn has_lost_keeper(&mut self) -> io::Result<bool> {
         Ok(self.keeper.try_wait()?.is_some_and(|status| !status.success()))
     }
 
     /// Lets the program run until a later time, unless it was killed already.
-    pub(crate) fn extend(&self, until: Instant) {
+    pub fn extend(&self, until: Instant) {
         let deadline = RunDeadline {
             until,
             ..RunDeadline::ENDLESS
@@ -113,7 +113,7 @@ impl Holder {
 
     /// Kills what is left of the program, and waits until that is gone. If nothing is left, this does not wait
     /// for the keeper and the supervisor, whose exit would delay the next holder.
-    pub(crate) fn kill_program(&mut self) {
+    pub fn kill_program(&mut self) {
         if !self.supervisor.is_program_gone.load(Ordering::SeqCst) {
             self.kill_all();
         }
@@ -171,12 +171,12 @@ impl Drop for Holder {
 
 impl HolderSocket {
     /// Sends a signal to the program's process group, and later to the processes that outlive its first one.
-    pub(crate) fn signal(&self, signal: i32) {
+    pub fn signal(&self, signal: i32) {
         send_command(&self.stream, SupervisorCommand::Signal(signal));
     }
 
     /// Blocks until the program's last process has ended, or the program must be killed.
-    pub(crate) fn wait(&self) -> HolderEnd {
+    pub fn wait(&self) -> HolderEnd {
         for line in BufReader::new(&*self.stream).lines().map_while(Result::ok) {
             match line.parse() {
                 Ok(Report::Notice(text)) => log_error(text),

@@ -6,6 +6,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Child;
 use std::time::Duration;
 
+use ostrakon_linux_shim::clock;
 use ostrakon_sys::child::wait_for_end;
 use rustix::process::{
     Pid, PidfdFlags, Signal, getpid, getppid, kill_process, pidfd_open, pidfd_send_signal,
@@ -16,9 +17,8 @@ use signal_hook::iterator::Signals;
 use super::filesystem_errors::FilesystemErrors;
 use super::notify::{NotifySocket, is_of_service};
 use super::steward::report;
-use crate::clock;
-use crate::program::Ending;
-use crate::program::stop::{SCAN_INTERVAL, Stop, WaitNotice};
+use crate::Ending;
+use crate::stop::{SCAN_INTERVAL, Stop, WaitNotice};
 
 /// How often signals are passed on to a process that is no child of the steward.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);

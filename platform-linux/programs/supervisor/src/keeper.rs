@@ -17,10 +17,10 @@ use super::supervisor::{self, Mode};
 use super::wire::Report;
 
 /// The internal first argument of the keeper. The descriptor of the command's socket and the program follow.
-pub(crate) const KEEPER_ARGUMENT: &str = "__keep";
+pub const KEEPER_ARGUMENT: &str = "__keep";
 
 /// The same for the supervisor of a lock. The descriptor of the keeper's socket comes before the others.
-pub(crate) const LOCK_SUPERVISOR_ARGUMENT: &str = "__supervise-lock";
+pub const LOCK_SUPERVISOR_ARGUMENT: &str = "__supervise-lock";
 
 /// Its stdin and stdout are a socket to the supervisor, which reaches EOF when that exits.
 ///
@@ -61,7 +61,7 @@ fn helper(argument: &str) -> Command {
 }
 
 /// The keeper's `main`, with the arguments after [`KEEPER_ARGUMENT`]. Returns only after a failure.
-pub(crate) fn run_keeper(mut arguments: impl Iterator<Item = OsString>) -> u8 {
+pub fn run_keeper(mut arguments: impl Iterator<Item = OsString>) -> u8 {
     if let Some(mut socket) = next_socket(&mut arguments) {
         let Err(error) = become_keeper(&socket, arguments);
         let _ = writeln!(socket, "{}", Report::Failed(error.to_string()));
@@ -94,7 +94,7 @@ fn become_keeper(
 }
 
 /// The `main` of a lock's supervisor, with the arguments after [`LOCK_SUPERVISOR_ARGUMENT`].
-pub(crate) fn run_lock_supervisor(mut arguments: impl Iterator<Item = OsString>) -> u8 {
+pub fn run_lock_supervisor(mut arguments: impl Iterator<Item = OsString>) -> u8 {
     let (Some(mut keeper), Some(socket)) = (next_socket(&mut arguments), next_socket(&mut arguments)) else {
         return 1;
     };

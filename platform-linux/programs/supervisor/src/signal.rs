@@ -24,7 +24,7 @@ const REAL_TIME_MAX: i32 = 64;
 
 /// Any signal that a program can get.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct AnySignal(i32);
+pub struct AnySignal(i32);
 
 impl AnySignal {
     pub(super) fn signal(self) -> Signal {

@@ -12,7 +12,7 @@ use super::launch::{Action, success};
 use super::notify::NotifySocket;
 use super::steward::report;
 use super::{Service, User};
-use crate::program::wire::{Condition, Report};
+use crate::wire::{Condition, Report};
 
 /// Shortest pause between two checks of a service that starts. The pause grows with the wait.
 const STARTING_INTERVAL: Duration = Duration::from_millis(20);

@@ -27,15 +27,15 @@ use super::health::{self, run_action};
 use super::launch::Action;
 use super::notify::NotifySocket;
 use super::{Launch, Ready, Service, StampCheck, StampOutcome, User, conflict};
-use crate::program::ProcessSettings;
-use crate::program::wire::{Condition, Report};
+use crate::ProcessSettings;
+use crate::wire::{Condition, Report};
 
 /// Exit code if the service could not be started.
 const FAILED: u8 = 1;
 
 /// Runs as steward with the arguments after [`super::STEWARD_ARGUMENT`]. Returns the exit code of
 /// the program.
-pub(crate) fn run(mut arguments: impl Iterator<Item = OsString>) -> u8 {
+pub fn run(mut arguments: impl Iterator<Item = OsString>) -> u8 {
     let Some(supervisor) = arguments
         .next()
         .and_then(|number| kernel::take_passed_descriptor(&number))
@@ -120,7 +120,7 @@ fn fail_unless_ended(ended: &mpsc::Receiver<()>, time: Duration, step: &str) {
 fn prepare(service: &Service) -> Result<(), String> {
     let _in_progress = limit_preparation(service)?;
     filesystem::mount_all(service.private_filesystems())?;
-    crate::program::reenter_working_dir()?;
+    crate::reenter_working_dir()?;
 
     // A unit's filesystems were mounted on the host by a hook. Keeping them open makes `umount` fail.
     let launch = service.launch.clone();

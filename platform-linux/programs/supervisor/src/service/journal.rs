@@ -9,11 +9,11 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
+use ostrakon_linux_shim::disk::AlignedBuffer;
 use ostrakon_sys::leftovers::claims::open;
 use rustix::fs::OFlags;
 
 use super::launch::helper_command;
-use crate::disk::AlignedBuffer;
 
 /// Bytes that may be on a device, and their offset.
 type Signature = (usize, &'static [u8]);
@@ -131,7 +131,7 @@ fn may_lose_journal(device: &str, ext4: &Head) -> bool {
 ///
 /// # Errors
 /// A message for the operator, who must not mount the device.
-pub(crate) fn rescue_journal(device: &str) -> Result<(), String> {
+pub fn rescue_journal(device: &str) -> Result<(), String> {
     rescue(device).map_err(|why| format!("{device} cannot be mounted: {why}"))
 }
 
