@@ -23,14 +23,12 @@
 //! Items hidden from this documentation exist for the programs `ostrakon` and `ostrakon-etcd` and their tests,
 //! and may change in any release. `ARCHITECTURE.md` in the repository maps the private modules.
 
-// Denied and not forbidden, because fence/reservation/passthrough.rs needs it.
-#![deny(unsafe_code)]
+#![forbid(unsafe_code)]
 
 mod application;
 #[doc(hidden)]
 pub mod cli;
 pub mod durable;
-mod fence;
 #[doc(hidden)]
 pub mod gateway_support;
 pub mod host;

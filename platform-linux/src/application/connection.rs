@@ -10,6 +10,7 @@ use std::thread::JoinHandle;
 use ostrakon_core::durable::{Client, Error, Spec};
 use ostrakon_core::server::stream::WithStreams;
 use ostrakon_core::{Duration, NoService, Rid};
+use ostrakon_fence::is_address_of_this_host;
 use ostrakon_offline::Volume;
 use ostrakon_offline::reserved::check_owner_as_client;
 use ostrakon_sys::bounded;
@@ -24,7 +25,6 @@ use super::reports::{keep_reporting, report_before_refusal};
 use super::{CallError, shutdown};
 use crate::clock;
 use crate::disk::Access;
-use crate::fence::is_address_of_this_host;
 use crate::host::{Host, HostOptions, Order};
 
 /// How long a closing connection tries to unmount cleanly. Failing that, the leader evicts it later.

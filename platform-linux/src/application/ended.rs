@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use ostrakon_core::durable::{FenceStage, FencedClient};
 use ostrakon_core::{Rid, VolumeId};
+use ostrakon_fence::{is_address_of_this_host, kill};
 use ostrakon_offline::Volume;
 use ostrakon_offline::state::read_state;
 use ostrakon_sys::root::Root;
 use ostrakon_sys::runtime::{Found, RuntimeDir};
 
 use crate::disk::Access;
-use crate::fence::{is_address_of_this_host, kill};
 use crate::machine;
 
 /// A client may die while its registration waits for a stalled disk. So the state is read again at this interval after

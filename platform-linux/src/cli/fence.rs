@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ostrakon_core::durable::{FencedClient, Label, Spec};
 use ostrakon_core::{FenceParam, FenceRequest, LogEntry, Rid};
+use ostrakon_fence::{Chain, FenceAgent, FenceConfig, FenceMap, Fencer, How, client_as_victim, host_at};
 use ostrakon_offline::state::read_state;
 use ostrakon_offline::{Region, Table, Volume};
 use ostrakon_sys::runtime::{Found, RuntimeDir};
@@ -19,7 +20,6 @@ use super::target::Configured;
 use super::{Exit, fence_kill, mount_args};
 use crate::application::Connection;
 use crate::disk::Access;
-use crate::fence::{Chain, FenceAgent, FenceConfig, FenceMap, Fencer, How, client_as_victim, host_at};
 use crate::machine;
 use crate::stderr_log::log_error;
 

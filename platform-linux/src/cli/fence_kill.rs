@@ -7,11 +7,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use ostrakon_core::{Rid, VolumeId};
+use ostrakon_fence::kill::{Killed, kill, look};
 use ostrakon_sys::runtime::{Found, RuntimeDir};
 
 use super::metadata::METADATA;
 use super::show::print_line;
-use crate::fence::kill::{Killed, kill, look};
 
 /// Exit code of `status` for a victim that is off. Other fence agents use the same.
 const OFF: u8 = 2;

@@ -48,12 +48,12 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use ostrakon_fence::{FenceAgent, coverage};
 use ostrakon_sys::kernel;
 
 use rustix::process::DumpableBehavior;
 
 use crate::application::report_before_refusal;
-use crate::fence::{FenceAgent, coverage};
 use crate::net::reporter;
 use crate::node::OwnApplication;
 use crate::setup::{Cause, Failure};

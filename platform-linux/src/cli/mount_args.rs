@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use clap::builder::{ArgPredicate, BoolishValueParser};
 use ostrakon_core::store::SeatNumber;
 use ostrakon_core::{Duration, FenceParam};
+use ostrakon_fence::{FenceAgent, Volatile, fence_param};
 use ostrakon_mirror::UndoPolicy;
 use ostrakon_sys::root::Root;
 
 use crate::cli::help;
 use crate::cli::seat::parse_seat;
 use crate::cli::size::parse_size;
-use crate::fence::{FenceAgent, Volatile, fence_param};
 use crate::setup::{Fence, Hazard, IO_TIMEOUT_DEFAULT, Options, TestDeviceOptions};
 
 /// Run a node: join a volume's cluster until stopped.

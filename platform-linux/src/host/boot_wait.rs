@@ -10,11 +10,11 @@
 use ostrakon_core::{
     Ballot, Duration, Eagerness, Instant, LogEntry, Memory, Mount, Service, SuperView, VolumeId,
 };
+use ostrakon_fence::FenceConfig;
 use ostrakon_offline::{Region, Volume};
 use ostrakon_sys::runtime::RuntimeDir;
 
 use crate::clock;
-use crate::fence::FenceConfig;
 
 /// How much later than this host the last leader may reach the volume without being fenced.
 const BOOT_SKEW_MAX: Duration = Duration::from_secs(120);

@@ -22,6 +22,7 @@ use ostrakon_core::{
     Closed, ConnId, DiskRequest, Duration, Event, FenceOutcome, FenceRequest, Instant, Leadership, Memory,
     Mount, NetRequest, Platform, ProofOfDeath, Remains, Service, Silenced, Unmounted,
 };
+use ostrakon_fence::{Fencer, Trial};
 use ostrakon_supervisor::{Ending, ProcessSettings, Runner, StopKind};
 use ostrakon_sys::runtime::Note;
 use ostrakon_sys::{kernel, memory_lock};
@@ -41,7 +42,6 @@ use super::{
     BootWait, DeviceHandle, HeapMemory, Hooks, HostEvent, HostOptions, LoopExtension, Notice, Order,
 };
 use crate::disk::{BlockIo, Caching, Pool};
-use crate::fence::{Fencer, Trial};
 use crate::net::{Net, reporter};
 use crate::{clock, entropy};
 

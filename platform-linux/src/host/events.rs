@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use ostrakon_core::{Ballot, DiskRequest, Duration, Event, Rid};
+use ostrakon_fence::FenceReport;
+use ostrakon_fence::coverage::Silencing;
 use ostrakon_supervisor::RunnerEvent;
 
 use crate::disk::Disk;
-use crate::fence::FenceReport;
-use crate::fence::coverage::Silencing;
 
 use super::{AwaitedRequest, Copies, Fill, HookReport, Part, Waiting};
 

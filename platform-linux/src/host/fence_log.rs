@@ -4,10 +4,10 @@
 use std::time::SystemTime;
 
 use ostrakon_core::{Ballot, Duration, Event, FenceStatus, Instant, Memory, Mount, Service};
+use ostrakon_fence::Fencer;
 
 use super::{HostEvent, Notice};
 use crate::clock;
-use crate::fence::Fencer;
 
 /// How long a wait must last to be reported. An earlier candidate that is alive gives up sooner.
 pub(crate) const CANDIDATE_REPORT_DELAY: Duration = Duration::from_secs(2);
@@ -134,9 +134,9 @@ impl FenceLog {
 #[cfg(test)]
 mod tests {
     use ostrakon_core::{Rid, Silenced, Term};
+    use ostrakon_fence::{FenceReport, How};
 
     use super::*;
-    use crate::fence::{FenceReport, How};
 
     #[test]
     fn leaving_node_logs_one_failure_and_any_success() {

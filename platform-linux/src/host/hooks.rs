@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 
 use ostrakon_core::{Ballot, Config, Duration};
+use ostrakon_fence::FenceConfig;
 use ostrakon_sys::leftovers::{
     self, Added, DiskErrors, Disks, DueHook, Footprint, HookOwner, Leftover, NoStart, hook,
 };
 
 use crate::clock;
-use crate::fence::FenceConfig;
 
 /// The hooks, as command lines for the shell.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -3,13 +3,13 @@
 use std::io;
 
 use ostrakon_core::Config;
+use ostrakon_fence::FenceConfig;
 use ostrakon_offline::Volume;
 use ostrakon_supervisor::ProgramOptions;
 use ostrakon_sys::runtime::MountLock;
 
 use super::{BootWait, Guard, HeapMemory, Heartbeat, HookCommands, Orders};
 use crate::disk::{DeviceFile, Hold};
-use crate::fence::FenceConfig;
 use crate::{entropy, machine};
 
 /// Options of a host.

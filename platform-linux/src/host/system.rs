@@ -15,6 +15,7 @@ use ostrakon_core::{
     BlockNo, DiskRequest, Duration, FenceOutcome, Instant, Leadership, Memory, Mount, Remains, Service,
     Unmounted,
 };
+use ostrakon_fence::{Fenceability, Fencer, How, Trial};
 use ostrakon_supervisor::StopKind;
 use ostrakon_sys::runtime::MountLock;
 
@@ -26,7 +27,6 @@ use super::waits::WaitReporter;
 use super::{BootWait, Guard, HostEvent, Notice, Order, Orders};
 use crate::clock;
 use crate::disk::{AlignedBuffer, BlockIo, DeviceFile, IoError, Outcome, Plain, Pool, Writing};
-use crate::fence::{Fenceability, Fencer, How, Trial};
 use crate::net::{NET_TOKENS, Net};
 
 pub(super) const WAKER: Token = Token(0);

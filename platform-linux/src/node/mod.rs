@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ostrakon_core::Unmounted;
+use ostrakon_fence::Victims;
 use ostrakon_supervisor::Ending;
 use ostrakon_sys::leftovers::{exempt_own_address, restore_link};
 use ostrakon_sys::runtime::RuntimeDir;
@@ -34,7 +35,6 @@ pub(crate) use gateway::{GatewayProcess, GatewayStartError, PAUSE_VARIABLE};
 pub(crate) use signals::{NOT_CLEAN, catch_signals, explain_blocked_exit, handle_signals, ignores_hangups};
 
 use crate::clock;
-use crate::fence::Victims;
 use crate::host::{Guard, MirrorHealthChannel, Notice, Order, Orders, Watchdog, WatchdogError};
 use crate::placement::{GatewayHealth, HealthMonitor, Member, WriteTimes};
 use crate::report::notify::heartbeat_interval;

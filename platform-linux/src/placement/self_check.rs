@@ -12,10 +12,10 @@ use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
 use ostrakon_core::{Duration, Instant, LogEntry};
+use ostrakon_fence::{Confidence, QuerySchedule};
 
 use super::MountId;
 use super::background::Background;
-use crate::fence::{Confidence, QuerySchedule};
 use crate::host::Orders;
 use crate::untrusted::shorten;
 

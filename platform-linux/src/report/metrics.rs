@@ -414,9 +414,9 @@ fn write(path: &Path, text: &str) -> std::io::Result<File> {
 #[cfg(test)]
 mod tests {
     use ostrakon_core::{Fault, Term};
+    use ostrakon_fence::{FenceReport, How};
 
     use super::*;
-    use crate::fence::{FenceReport, How};
 
     fn ballot(term: u64) -> Ballot {
         Ballot {

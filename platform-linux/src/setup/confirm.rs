@@ -54,7 +54,7 @@ pub(crate) fn left_to_operator(options: &Options) -> Vec<&'static str> {
             "Each host has its own initiator, the LUNs hold nothing else, and nobody removes keys or ACLs while a voter runs (docs/reservations.md).",
         ),
         (
-            options.volatile_disks() == crate::fence::Volatile::Accepted,
+            options.volatile_disks() == ostrakon_fence::Volatile::Accepted,
             "All hosts are powered off whenever the storage starts, including after a crash.",
         ),
         (

@@ -4,13 +4,13 @@
 use std::path::{Path, PathBuf};
 
 use ostrakon_core::VolumeId;
+use ostrakon_fence::Covered;
 use ostrakon_sys::leftovers::{Leftover, OpenDevice};
 use ostrakon_sys::problem::Problem;
 use rustix::fs::Access;
 
 use super::{Cause, Findings, Options, Setup, Topic, boot_mounts, hold_port};
 use crate::entropy;
-use crate::fence::Covered;
 use crate::host::Watchdog;
 use crate::untrusted::shell_line;
 

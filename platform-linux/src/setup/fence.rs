@@ -2,13 +2,13 @@
 //! error and not a usage error, because it may appear later, for example when a filesystem is mounted.
 
 use ostrakon_core::Duration;
+use ostrakon_fence::{Chain, Covered, FenceEffect, FenceMap, Volatile};
 use ostrakon_offline::witness;
 use ostrakon_sys::bounded;
 use ostrakon_sys::problem::Problem;
 
 use super::{Cause, Findings, Hazard, Options, Topic};
 use crate::clock;
-use crate::fence::{Chain, Covered, FenceEffect, FenceMap, Volatile};
 use crate::placement::roster::Roster;
 
 const RESTART_VOTERS: &str = "Restart the voters, one at a time";

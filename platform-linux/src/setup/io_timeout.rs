@@ -5,11 +5,11 @@
 use std::path::{Path, PathBuf};
 
 use ostrakon_core::Duration;
+use ostrakon_fence::longest_stall;
 use ostrakon_sys::block_device::BlockDevice;
 use ostrakon_sys::root::Root;
 
 use super::{Options, advice};
-use crate::fence::longest_stall;
 
 /// The default for storage that shows no longer time.
 pub(crate) const IO_TIMEOUT_DEFAULT: Duration = Duration::from_secs(4);

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use ostrakon_core::bounds::DEAD_AFTER_MIN;
 use ostrakon_core::store::{SeatHolder, SeatNumber};
 use ostrakon_core::{Config, Duration, FenceParam, Rid, VoterConfig};
+use ostrakon_fence::coverage::Silencing;
+use ostrakon_fence::{FenceAgent, Volatile};
 use ostrakon_mirror::UndoPolicy;
 use ostrakon_supervisor::service::{Filesystem, Launch, Service};
 use ostrakon_supervisor::{OnExit, ProcessSettings};
@@ -16,8 +18,6 @@ use ostrakon_sys::root::Root;
 use ostrakon_sys::runtime::RuntimeDir;
 
 use super::{Hazard, unit};
-use crate::fence::coverage::Silencing;
-use crate::fence::{self, FenceAgent, Volatile};
 use crate::host::HookCommands;
 use crate::placement::Policy;
 use crate::{clock, machine};
@@ -114,7 +114,7 @@ impl Options {
     /// Longest time for all agents together.
     pub(crate) fn fence_time(&self) -> Duration {
         self.fence_timeout
-            .unwrap_or(Duration::from_secs(fence::TIME_DEFAULT.as_secs()))
+            .unwrap_or(Duration::from_secs(ostrakon_fence::TIME_DEFAULT.as_secs()))
     }
 
     /// Whether this directory is missing now, but will exist when the unit starts.

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use ostrakon_core::LogEntry;
+use ostrakon_fence::{FenceConfig, HostStatus, Power, Slowness};
 
 use super::finding::TopicFindings;
 use super::{Findings, Options, Topic};
-use crate::fence::{FenceConfig, HostStatus, Power, Slowness};
 
 const CORRECT_MAP: &str =
     "Set the correct address, password and plug in a fence map (--fence-map), on all hosts";

@@ -20,6 +20,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_fence::Chain;
 use ostrakon_mirror::blocks::Identity;
 use ostrakon_offline::Volume;
 
@@ -30,7 +31,6 @@ use super::{
     service, unit,
 };
 use crate::disk::Stack;
-use crate::fence::Chain;
 
 /// What the checks need to know of a replicated volume. It is read once, to keep an idle disk idle.
 #[derive(Clone, Copy)]

@@ -2,12 +2,12 @@
 //! fence it. This module only formats text.
 
 use humantime::format_duration;
+use ostrakon_fence::coverage::Silencing;
 use ostrakon_supervisor::service::{Health, Launch, Ready};
 use ostrakon_supervisor::{OnExit, ProcessSettings, ProgramOptions};
 use ostrakon_sys::leftovers::Disks;
 
 use crate::clock;
-use crate::fence::coverage::Silencing;
 use crate::placement::Policy;
 use crate::untrusted::{printable_lines, shell_line};
 

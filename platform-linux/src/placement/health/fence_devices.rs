@@ -9,9 +9,9 @@
 use std::collections::BTreeMap;
 
 use ostrakon_core::{Event, Instant, LogEntry, Rid};
+use ostrakon_fence::{Confidence, QuerySchedule, fence_param, host_at};
 
 use super::HealthMonitor;
-use crate::fence::{Confidence, QuerySchedule, fence_param, host_at};
 use crate::host::{HostEvent, Notice, Orders};
 use crate::placement::background::Background;
 use crate::placement::roster::Role;

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 
 use ostrakon_core::durable::{FenceStage, FencedClient};
 use ostrakon_core::{Duration, Event, Instant, LogEntry, VolumeId};
+use ostrakon_fence::{FenceConfig, is_address_of_this_host};
 use ostrakon_offline::Volume;
 use ostrakon_offline::state::read_state;
 
 use crate::application::report_as_voter;
 use crate::disk::Access;
-use crate::fence::{FenceConfig, is_address_of_this_host};
 use crate::host::{HostEvent, Orders};
 use crate::placement::background::Background;
 

@@ -8,8 +8,7 @@
 use std::collections::BTreeMap;
 
 use ostrakon_core::{Duration, Instant, LogEntry, Rid};
-
-use crate::fence::FenceReport;
+use ostrakon_fence::FenceReport;
 
 /// The leader's connection to a machine without power ends well within this time.
 const DISCONNECT_TIME: Duration = Duration::from_secs(30);
@@ -79,9 +78,9 @@ impl PoweredOff {
 #[cfg(test)]
 mod tests {
     use ostrakon_core::{BootId, HostId};
+    use ostrakon_fence::{How, host_at};
 
     use super::*;
-    use crate::fence::{How, host_at};
 
     fn client(rid: u64) -> LogEntry {
         let mut client = host_at(([10, 0, 0, 7], 0).into(), Default::default());

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use ostrakon_core::{Duration, Instant, Rid};
+use ostrakon_fence::How;
 
-use crate::fence::How;
 use crate::host::{HostEvent, Notice};
 use crate::placement::VoterMount;
 use crate::placement::roster::Roster;

@@ -4,10 +4,10 @@
 use std::net::IpAddr;
 
 use ostrakon_core::{Event, Rid};
+use ostrakon_fence::FenceReport;
 use serde_json::json;
 
 use super::{Description, new_description};
-use crate::fence::FenceReport;
 use crate::host::{Copies, Fill, Part};
 use crate::report::names::Names;
 

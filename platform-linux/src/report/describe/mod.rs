@@ -11,6 +11,8 @@ mod store;
 mod waiting;
 
 use ostrakon_core::{Ballot, Event, Fault, GaveUp, Rid, Silenced, Unmounted, VolumeId};
+use ostrakon_fence::coverage::Survives;
+use ostrakon_fence::{FenceReport, How};
 pub(crate) use waiting::describe_boot_wait;
 
 use std::net::SocketAddr;
@@ -21,8 +23,6 @@ pub(super) use self::fault::kind_and_message;
 use self::program::describe_program;
 use self::store::describe_store;
 use super::names::Names;
-use crate::fence::coverage::Survives;
-use crate::fence::{FenceReport, How};
 use crate::host::{HostEvent, Notice};
 use crate::untrusted::{printable, printable_json, printable_message};
 

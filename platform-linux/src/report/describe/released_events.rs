@@ -10,13 +10,13 @@ use ostrakon_core::{
     Ballot, BlockNo, DiskError, DiskRequest, Duration, Event, Fault, GaveUp, IoId, Rid, Silenced, SuperError,
     Term, Unmounted, VolumeId, store,
 };
+use ostrakon_fence::coverage::Silencing;
+use ostrakon_fence::{FenceReport, How};
 use ostrakon_harness::promises;
 use ostrakon_supervisor::{Condition, End, Ending, Limit, RunnerEvent};
 use serde_json::Value;
 
 use super::Narrator;
-use crate::fence::coverage::Silencing;
-use crate::fence::{FenceReport, How};
 use crate::host::{HookReport, HostEvent, Notice, Occasion, Wait, Waiting};
 
 const KINDS: [&str; 1] = ["event"];

@@ -1,9 +1,9 @@
 //! Preflight checks of the service's environment on this host: privileges, tools, health checks
 //! and address conflicts.
 
+use ostrakon_fence::FenceEffect;
 use ostrakon_supervisor::service::Launch;
 
-use crate::fence::FenceEffect;
 use crate::setup::{Findings, Hazard, Level, Options, Setup, Topic, commands};
 
 /// Checks that the service cannot keep running after this host is fenced.

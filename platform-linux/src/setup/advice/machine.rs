@@ -5,12 +5,12 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use ostrakon_core::HostId;
+use ostrakon_fence::{Chain, FenceAgent, longest_stall};
 use ostrakon_sys::block_device::BlockDevice;
 use ostrakon_sys::inspect::name;
 use ostrakon_sys::root::Root;
 use ostrakon_sys::runtime::RuntimeDir;
 
-use crate::fence::{Chain, FenceAgent, longest_stall};
 use crate::machine::host_id_from;
 use crate::setup::{Findings, Hazard, Options, Setup, Topic};
 

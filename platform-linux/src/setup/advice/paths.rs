@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use ostrakon_fence::{check_stall, lacks_keep_alive};
 use ostrakon_sys::block_device::BlockDevice;
 use ostrakon_sys::inspect;
 use ostrakon_sys::leftovers::{self, Disks};
@@ -11,7 +12,6 @@ use ostrakon_sys::root::Root;
 
 use crate::clock;
 use crate::disk::Stack;
-use crate::fence::{check_stall, lacks_keep_alive};
 use crate::setup::finding::TopicFindings;
 use crate::setup::{Findings, Hazard, Options, Topic, io_timeout};
 use crate::untrusted::shell_line;

@@ -1,9 +1,9 @@
 //! Agents, their map, and the watchdog.
 
 use ostrakon_core::FenceParam;
+use ostrakon_fence::host_at;
 
 use super::*;
-use crate::fence::host_at;
 use crate::setup::Topic;
 
 const MAPPED: &str = "--fence agent:@/sbin/fence_mock --fence-map @/map";

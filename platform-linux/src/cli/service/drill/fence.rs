@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use ostrakon_core::{Duration, LogEntry};
+use ostrakon_fence::{FenceConfig, FenceEffect, fence_param, host_at};
 use ostrakon_offline::{Table, Volume};
 
 use super::{Drill, RETURN_TIME, print_progress, seconds};
@@ -13,7 +14,6 @@ use crate::cli::service::commands::find_host;
 use crate::cli::{Exit, options_of};
 use crate::disk::Access;
 use crate::entropy;
-use crate::fence::{FenceConfig, FenceEffect, fence_param, host_at};
 use crate::placement::{Blocker, Bulletin, ClusterView, MountId, ServiceSnapshot};
 use crate::setup::Setup;
 use crate::untrusted::printable;
