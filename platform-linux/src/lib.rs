@@ -25,7 +25,6 @@
 
 #![forbid(unsafe_code)]
 
-mod application;
 #[doc(hidden)]
 pub mod cli;
 pub mod durable;

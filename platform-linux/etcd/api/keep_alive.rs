@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
-use ostrakon_linux::kv::{self, Control};
+use ostrakon_host::kv::{self, Control};
 use tokio::sync::Semaphore;
 
 use super::Caller;

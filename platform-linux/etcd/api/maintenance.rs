@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_linux::kv::{Keys, Op, Part, Range, Request};
+use ostrakon_host::kv::{Keys, Op, Part, Range, Request};
 
 use super::{CLUSTER_VERSION, Caller, VERSION, access, cluster};
 use crate::error::{Error, Result};

@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use ostrakon_linux::kv::{self, Connection, Failure};
+use ostrakon_host::kv::{self, Connection, Failure};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::Caller;

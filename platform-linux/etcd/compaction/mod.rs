@@ -5,9 +5,9 @@ mod schedule;
 use std::sync::Arc;
 use std::time::Instant;
 
+use ostrakon_host::kv::{Control, Usage};
 use ostrakon_linux::cli::front::Retention;
 use ostrakon_linux::gateway_support::log;
-use ostrakon_linux::kv::{Control, Usage};
 use schedule::{Sample, Schedule};
 
 use crate::error::{Error, Result};

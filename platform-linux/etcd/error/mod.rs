@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use ostrakon_core::store::{Failure, Layout};
-use ostrakon_linux::kv;
+use ostrakon_host::kv;
 use ostrakon_offline::store::limit::Limit;
 use tonic::{Code, Status};
 

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 
 use bytes::Bytes;
-use ostrakon_linux::kv::{self, Connection, Keys, LeaseId, Op, Part, Range, Request};
+use ostrakon_host::kv::{self, Connection, Keys, LeaseId, Op, Part, Range, Request};
 use ostrakon_offline::archive::{ENDED_LEASE_MS, Users};
 use ostrakon_offline::sorted::{Sorted, Sorter};
 use ostrakon_offline::window::Window;

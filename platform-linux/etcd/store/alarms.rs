@@ -6,8 +6,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_host::kv::{StoreStatus, Usage};
 use ostrakon_linux::gateway_support::{log, warn};
-use ostrakon_linux::kv::{StoreStatus, Usage};
 
 use crate::proto::AlarmType;
 

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use ostrakon_core::Ballot;
-use ostrakon_linux::kv::LeaseId;
+use ostrakon_host::kv::LeaseId;
 
 /// About 2,000 bookmarks with typical keys. The oldest are evicted first.
 const BYTES_MAX: usize = 256 << 10;

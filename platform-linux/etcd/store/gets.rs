@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
 use bytes::Bytes;
-use ostrakon_linux::kv::{Entry, Op, Request};
+use ostrakon_host::kv::{Entry, Op, Request};
 use tokio::sync::oneshot;
 
 use super::bulk::LARGE_READ_BYTES;
@@ -182,7 +182,7 @@ impl Store {
 
 #[cfg(test)]
 mod tests {
-    use ostrakon_linux::kv::LeaseId;
+    use ostrakon_host::kv::LeaseId;
 
     use super::*;
 

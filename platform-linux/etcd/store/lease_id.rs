@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use ostrakon_linux::kv::LeaseId;
+use ostrakon_host::kv::LeaseId;
 
 use crate::error::{Error, Result};
 

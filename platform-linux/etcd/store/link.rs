@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 
 use ostrakon_core::Ballot;
 use ostrakon_core::store::{KEY_BYTES_MAX, Layout};
+use ostrakon_host::kv::{self, Connection};
 use ostrakon_linux::disk::Access;
 use ostrakon_linux::gateway_support::{log, warn};
-use ostrakon_linux::kv::{self, Connection};
 use ostrakon_offline::{StoreHead, Volume};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;

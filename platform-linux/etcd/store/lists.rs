@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use ostrakon_core::store::LongList;
-use ostrakon_linux::kv::{self, Control, Extension, Lease, LeaseId};
+use ostrakon_host::kv::{self, Control, Extension, Lease, LeaseId};
 
 use super::{Lanes, Reply, Requester, Store};
 use crate::error::{Error, Result};

@@ -32,7 +32,7 @@ use gets::Gets;
 pub(crate) use link::Link;
 use meters::{Meters, Proposal, Stopwatch};
 use ostrakon_core::store::{LANES_MAX, WIDE_LANES_MAX};
-use ostrakon_linux::kv::{
+use ostrakon_host::kv::{
     self, Answer, Connection, Control, Entry, Extension, Failure, Keys, Op, Part, Range, Request,
     StoreStatus, Usage,
 };

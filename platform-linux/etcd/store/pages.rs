@@ -11,7 +11,7 @@
 
 use std::sync::{MutexGuard, PoisonError};
 
-use ostrakon_linux::kv::{self, Detail, Keys, Op, Part, Range, Request, Role, Watch};
+use ostrakon_host::kv::{self, Detail, Keys, Op, Part, Range, Request, Role, Watch};
 
 use super::bookmarks::{Bookmark, Bookmarks, Epoch};
 use super::{Lanes, Reply, Requester, Store, StoreRequest};

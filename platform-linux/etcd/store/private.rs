@@ -9,7 +9,7 @@
 use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
-use ostrakon_linux::kv::{Extension, IMPORT_SLOT, LeaseId, TOKENS_SLOT, USERS_SLOT};
+use ostrakon_host::kv::{Extension, IMPORT_SLOT, LeaseId, TOKENS_SLOT, USERS_SLOT};
 
 use super::{Lanes, Requester, Store};
 use crate::error::{Error, Result};

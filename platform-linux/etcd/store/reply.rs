@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
-use ostrakon_linux::kv::{self, Entry, Lease, Part, Usage};
+use ostrakon_host::kv::{self, Entry, Lease, Part, Usage};
 
 use super::{InFlight, Store};
 use crate::error::{Error, Result};

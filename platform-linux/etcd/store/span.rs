@@ -2,7 +2,7 @@
 //! so overlong ones are replaced by equivalent bounds within the store's key limit.
 
 use bytes::Bytes;
-use ostrakon_linux::kv::Keys;
+use ostrakon_host::kv::Keys;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Span {

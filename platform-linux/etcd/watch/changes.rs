@@ -1,7 +1,7 @@
 //! Opens a watch on the store, and converts its responses to etcd events. Both the shared change feed and
 //! the history scans read through it.
 
-use ostrakon_linux::kv::{self, Keys, Part, Request, Role, Watch};
+use ostrakon_host::kv::{self, Keys, Part, Request, Role, Watch};
 
 use crate::limits::Account;
 use crate::proto::{Event, EventType, KeyValue};

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ostrakon_linux::kv::{self, Failure};
+use ostrakon_host::kv::{self, Failure};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ostrakon_linux::kv::Watch;
+use ostrakon_host::kv::Watch;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, interval, sleep};
 

@@ -49,11 +49,11 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use ostrakon_fence::{FenceAgent, coverage};
+use ostrakon_host::application::report_before_refusal;
 use ostrakon_sys::kernel;
 
 use rustix::process::DumpableBehavior;
 
-use crate::application::report_before_refusal;
 use crate::net::reporter;
 use crate::node::OwnApplication;
 use crate::setup::{Cause, Failure};

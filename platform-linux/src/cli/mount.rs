@@ -3,9 +3,10 @@
 
 use std::process::ExitCode;
 
+use ostrakon_host::application::report_before_refusal;
+
 use super::Exit;
 use super::service::file::ServiceFile;
-use crate::application::report_before_refusal;
 use crate::node::{self, Outcome, OwnApplication};
 use crate::setup::{Failure, Options};
 

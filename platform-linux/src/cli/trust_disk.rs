@@ -4,12 +4,12 @@
 use std::path::PathBuf;
 
 use ostrakon_core::VolumeId;
+use ostrakon_host::Part;
 use ostrakon_offline::Volume;
 
 use super::Exit;
 use super::show::print_line;
 use crate::disk::Access;
-use crate::host::Part;
 use crate::placement::roster::AdminClient;
 use crate::placement::{CloneRecord, ClusterView, StateDir};
 

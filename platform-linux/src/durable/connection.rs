@@ -5,8 +5,9 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use ostrakon_host::application;
+
 use super::{CallError, Rid, Spec};
-use crate::application;
 use crate::cli::check_client_disks;
 
 /// A client of the application, whichever host leads. Its own thread keeps it in the cluster. Dropping it

@@ -9,11 +9,11 @@ use ostrakon_core::durable::{
     Application, Buffer, Error, FencedClient, Label, Problem, Request, Server, Spec,
 };
 use ostrakon_fence::ClientHosts;
+use ostrakon_host::application::shutdown;
 use ostrakon_offline::Volume;
 use ostrakon_offline::reserved::{application_label, check_blank, check_owner};
 use ostrakon_offline::state::read_state;
 
-use crate::application::shutdown;
 use crate::placement::ApplicationServer;
 use crate::setup::{Cause, Failure, Setup};
 use crate::stderr_log::log_error;

@@ -4,8 +4,9 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use ostrakon_host::Notice;
+
 use crate::disk::{Access, DeviceFile};
-use crate::host::Notice;
 
 /// How long a mount tries to claim its device. An earlier mount of this host may be about to end.
 const CLAIM_TIME: Duration = Duration::from_secs(1);

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use ostrakon_core::{BlockNo, Duration};
+use ostrakon_host::{MirrorHealthChannel, MirrorOptions};
 use ostrakon_mirror::Settings;
 use ostrakon_mirror::rules::Rules;
 use ostrakon_offline::{Volume, mirror};
 use ostrakon_sys::runtime::RuntimeDir;
 
-use crate::host::{MirrorHealthChannel, MirrorOptions};
 use crate::setup::{Cause, Failure, Options};
 
 /// The pings of --must-reach detect a partition this much later than the replication peer's timeout does.

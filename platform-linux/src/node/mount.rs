@@ -4,6 +4,11 @@
 use std::sync::Arc;
 
 use ostrakon_core::{Duration, Event, FenceParam, LogEntry, Rid, Unmounted, VolumeId};
+use ostrakon_host::application::shutdown;
+use ostrakon_host::{
+    BootWait, ExtensionPair, HeapMemory, Heartbeat, Host, HostEvent, HostOptions, MirrorOptions, Notice,
+    Order, Paced, StoreNews, with_store,
+};
 use ostrakon_mirror::blocks::holder;
 use ostrakon_offline::Volume;
 use ostrakon_offline::reserved::application_label;
@@ -16,12 +21,7 @@ use super::reserve::{self, other_local_mount};
 use super::seat::HeldSeat;
 use super::stall::{BEAT_INTERVAL, StallWatch};
 use super::{DiskWait, Node, failed};
-use crate::application::shutdown;
 use crate::disk::{Access, Stack};
-use crate::host::{
-    BootWait, ExtensionPair, HeapMemory, Heartbeat, Host, HostEvent, HostOptions, MirrorOptions, Notice,
-    Order, Paced, StoreNews, with_store,
-};
 use crate::placement::roster::Voter;
 use crate::placement::{
     ApplicationServer, Board, Grower, HealthMonitor, Member, Network, NodeService, VoterExtension, WriteTimes,

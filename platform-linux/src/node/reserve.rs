@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use ostrakon_core::{Rid, Unmounted, VolumeId};
 use ostrakon_fence::{Covered, FenceConfig, Reservation};
+use ostrakon_host::Order;
 use ostrakon_offline::Volume;
 use ostrakon_sys::leftovers::notes;
 use ostrakon_sys::runtime::RuntimeDir;
 
 use super::Node;
 use crate::disk::Access;
-use crate::host::Order;
 use crate::setup::{Cause, Failure};
 use crate::stderr_log::log_error;
 

@@ -1,12 +1,12 @@
 //! The signal thread of the daemon and of cluster commands. It turns signals into shutdown requests for
 //! the event loop, forwards others to the service, and restarts the etcd gateway on SIGCHLD.
 
+use ostrakon_host::{Guard, Order, Orders};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
 use signal_hook::iterator::Signals;
 
 use super::GatewayProcess;
 use crate::disk::devices_blocking_exit;
-use crate::host::{Guard, Order, Orders};
 use crate::stderr_log::log_error;
 
 /// The exit code of a process whose mount did not end cleanly.

@@ -4,7 +4,7 @@
 use std::sync::Mutex;
 use std::sync::mpsc::{self, Receiver, TryRecvError};
 
-use crate::host::Orders;
+use ostrakon_host::Orders;
 
 /// Runs one job at a time, in a thread.
 #[derive(Debug)]

@@ -3,13 +3,13 @@
 use std::fmt;
 use std::net::SocketAddr;
 
+use ostrakon_host::Part;
 use ostrakon_offline::Volume;
 use ostrakon_sys::problem::Problem;
 use serde::{Deserialize, Serialize};
 
 use super::StateDir;
 use super::roster::rival;
-use crate::host::Part;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

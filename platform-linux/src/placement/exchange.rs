@@ -4,11 +4,11 @@
 
 use ostrakon_core::format::wire::{RequestId, Status};
 use ostrakon_core::{Duration, Event, Instant, Mount, Service};
+use ostrakon_host::{HeapMemory, HostEvent};
 
 use super::ServiceSnapshot;
 use super::board;
 use super::chunks::{Commands, PUT_CHUNK_BYTES};
-use crate::host::{HeapMemory, HostEvent};
 
 /// The first pause of an exchange that expects news soon.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);

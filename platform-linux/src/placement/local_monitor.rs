@@ -5,12 +5,12 @@
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::{io, thread};
 
+use ostrakon_host::Orders;
 use ostrakon_supervisor::service::{Filesystem, Service, Stamp};
 use ostrakon_sys::mount_table::MountWatch;
 use rustix::event::Timespec;
 
 use super::{Directives, Saving, StateDir};
-use crate::host::Orders;
 use crate::stderr_log::log_error;
 
 /// The poll interval for files. Mount table changes wake the thread at once.

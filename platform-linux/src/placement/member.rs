@@ -8,6 +8,7 @@ use std::io;
 
 use ostrakon_core::platform::earliest;
 use ostrakon_core::{Duration, Eagerness, Event, Instant, Leadership, VolumeId};
+use ostrakon_host::{HostEvent, Notice, Orders, ServicePolicy, Steering};
 use ostrakon_supervisor::service::{Service, StampOutcome};
 use ostrakon_supervisor::{Condition, RunnerEvent, StopKind};
 
@@ -27,7 +28,6 @@ use super::{
     StateDir, VoterMount,
 };
 use crate::clock;
-use crate::host::{HostEvent, Notice, Orders, ServicePolicy, Steering};
 use crate::untrusted::shorten;
 
 /// How often the bulletin is polled.

@@ -66,4 +66,4 @@ pub(crate) use state::StateDir;
 pub(crate) use view::{Blocker, ClusterView, HostView};
 pub(crate) use write_times::WriteTimes;
 
-type VoterMount = ostrakon_core::Mount<crate::host::HeapMemory, NodeService>;
+type VoterMount = ostrakon_core::Mount<ostrakon_host::HeapMemory, NodeService>;

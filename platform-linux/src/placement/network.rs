@@ -12,6 +12,7 @@ use std::{io, thread};
 
 use ostrakon_core::platform::debounce::{LinkDebouncer, LinkHealth};
 use ostrakon_core::{Duration, Instant};
+use ostrakon_host::{Orders, Part};
 use ostrakon_supervisor::service::Address;
 use ostrakon_sys::address::HostAddress;
 use ostrakon_sys::echo::Echo;
@@ -22,7 +23,6 @@ use rustix::fd::OwnedFd;
 use rustix::net::RecvFlags;
 
 use crate::clock;
-use crate::host::{Orders, Part};
 
 /// The sampling interval. Link and address changes wake the thread at once.
 const SAMPLE_INTERVAL: Timespec = Timespec {

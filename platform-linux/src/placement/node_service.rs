@@ -5,9 +5,9 @@ use ostrakon_core::server::stream::Backend;
 use ostrakon_core::server::{Reply, Request};
 use ostrakon_core::store::Store;
 use ostrakon_core::{Ballot, Instant, Rid, Service};
+use ostrakon_host::{HostEvent, LoopExtension, Steering, StoreHeap, StoreNews, WithStore};
 
 use super::{Board, VoterMount};
-use crate::host::{HostEvent, LoopExtension, Steering, StoreHeap, StoreNews, WithStore};
 
 pub(crate) type ApplicationServer = Server<&'static dyn Application, Vec<u8>>;
 

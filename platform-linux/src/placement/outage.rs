@@ -1,8 +1,9 @@
 //! Tells the metrics whether clients are served. A leader alone does not show that.
 
+use ostrakon_host::{Notice, Part};
+
 use super::ClusterView;
 use super::roster::Roster;
-use crate::host::{Notice, Part};
 
 #[derive(Debug, Default)]
 pub(super) struct OutageWatch {

@@ -8,12 +8,12 @@ use std::net::SocketAddr;
 
 use ostrakon_core::platform::earliest;
 use ostrakon_core::{Ballot, Duration, Event, Instant, Mount, NoService};
+use ostrakon_host::{HeapMemory, HostEvent, SUCCESSION_TIME, Steering};
 
 use super::exchange::Exchange;
 use super::roster::{self, Role, Roster};
 use super::snapshot::ExtendedMessage;
 use super::{ClusterView, Message, ServiceSnapshot, StandbyCommand};
-use crate::host::{HeapMemory, HostEvent, SUCCESSION_TIME, Steering};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 

@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 
 use ostrakon_core::Rid;
+use ostrakon_host::{Notice, Orders};
 
 use super::background::Background;
 use super::roster::Voter;
 use super::self_check::truncate_reason;
 use super::{MountId, Profile, ServiceSnapshot, StateDir};
-use crate::host::{Notice, Orders};
 
 #[derive(Debug)]
 pub(super) struct ProfileReporter {

@@ -13,10 +13,10 @@ use std::sync::Arc;
 
 use ostrakon_core::{Duration, Instant, LogEntry};
 use ostrakon_fence::{Confidence, QuerySchedule};
+use ostrakon_host::Orders;
 
 use super::MountId;
 use super::background::Background;
-use crate::host::Orders;
 use crate::untrusted::shorten;
 
 /// A host check that takes longer is assumed to hang on a disk or a filesystem.

@@ -10,12 +10,12 @@
 use std::path::{Path, PathBuf};
 
 use ostrakon_core::VolumeId;
+use ostrakon_host::Orders;
 use ostrakon_supervisor::service::{Filesystem, Stamp, StampCheck, StampOutcome};
 use serde::{Deserialize, Serialize};
 
 use super::StateDir;
 use super::background::Background;
-use crate::host::Orders;
 use crate::stderr_log::log_error;
 
 /// An announcement covers this many filesystems, so that it fits into a report.

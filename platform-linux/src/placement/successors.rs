@@ -2,10 +2,10 @@
 //! computes that set, and the gauge of the same name is derived from the event.
 
 use ostrakon_core::{Ballot, Duration, Instant, Mount, Service};
+use ostrakon_host::{HeapMemory, Notice};
 
 use super::roster::Roster;
 use super::{ClusterView, ServiceSnapshot};
-use crate::host::{HeapMemory, Notice};
 
 /// The other voters get this long to reach a new leader before their absence is reported.
 const GATHERING_TIME: Duration = Duration::from_secs(10);

@@ -10,10 +10,10 @@ use std::net::SocketAddr;
 use ostrakon_core::format::wire::{Command, RequestId, Status};
 use ostrakon_core::platform::earliest;
 use ostrakon_core::{Duration, Event, Instant, Mount, VolumeId};
+use ostrakon_host::{HeapMemory, HostEvent, LoopExtension, Notice, Orders, Steering};
 
 use super::background::Background;
 use super::{NodeService, StateDir};
-use crate::host::{HeapMemory, HostEvent, LoopExtension, Notice, Orders, Steering};
 use crate::machine;
 use crate::stderr_log::log_error;
 

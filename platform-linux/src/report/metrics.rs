@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ostrakon_core::{Ballot, Event, Rid, VolumeId, store};
+use ostrakon_host::{Fill, HostEvent, Notice};
 use ostrakon_supervisor::RunnerEvent;
 use ostrakon_supervisor::service::Service;
 use rustix::fs::{Mode, OFlags};
@@ -19,7 +20,6 @@ use rustix::fs::{Mode, OFlags};
 use super::describe::kind_and_message;
 use super::service_gauges::ServiceGauges;
 use super::voter_gauges::VoterGauges;
-use crate::host::{Fill, HostEvent, Notice};
 use crate::stderr_log::log_error;
 use crate::untrusted::printable;
 

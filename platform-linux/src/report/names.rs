@@ -61,9 +61,9 @@ impl Names {
 #[cfg(test)]
 mod tests {
     use ostrakon_core::{Ballot, Event, Term, VolumeId};
+    use ostrakon_host::{HostEvent, Notice};
 
     use super::*;
-    use crate::host::{HostEvent, Notice};
     use crate::report::Narrator;
 
     #[test]

@@ -9,9 +9,9 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
 use ostrakon_core::Event;
+use ostrakon_host::{HostEvent, Notice, Part};
 
 use super::Description;
-use crate::host::{HostEvent, Notice, Part};
 
 /// How many times `READY=1` is retried while the manager's queue is full.
 const READY_TRIES: u32 = 500;

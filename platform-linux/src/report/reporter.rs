@@ -4,12 +4,12 @@
 use std::net::SocketAddr;
 
 use ostrakon_core::{Duration, Event, Fault, Rid, VolumeId};
+use ostrakon_host::{Copies, HostEvent, Notice, Order, Orders};
 use ostrakon_supervisor::{ProgramOptions, StopKind};
 
 use super::repeats::RepeatLimiter;
 use super::{Metrics, Narrator, Notify, Printer, priority};
 use crate::clock;
-use crate::host::{Copies, HostEvent, Notice, Order, Orders};
 
 /// Extra time for a stop, beyond its timeouts, in which the kernel flushes its caches.
 const STOP_MARGIN: Duration = Duration::from_secs(20);

@@ -2,9 +2,8 @@
 //! `metrics` feeds them the node's events, and writes them out.
 
 use ostrakon_core::Event;
+use ostrakon_host::{HostEvent, Notice};
 use ostrakon_supervisor::{Condition, RunnerEvent};
-
-use crate::host::{HostEvent, Notice};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Health {

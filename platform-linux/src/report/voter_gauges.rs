@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::host::{Copies, Fill, HostEvent, Notice, Part};
+use ostrakon_host::{Copies, Fill, HostEvent, Notice, Part};
 
 #[derive(Debug, Default)]
 pub(super) struct VoterGauges {

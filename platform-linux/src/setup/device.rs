@@ -7,6 +7,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Instant;
 
 use ostrakon_core::{Duration, LogEntry};
+use ostrakon_host::Notice;
 use ostrakon_offline::store::StoreError;
 use ostrakon_offline::{OfflineError, Region, StoreHead, Volume};
 use ostrakon_sys::leftovers::Disks;
@@ -16,7 +17,6 @@ use super::rules::WATCHDOG_OR_AGENT;
 use super::{Cause, Failure, Findings, Hazard, Options, Setup, TestDeviceOptions, Topic, advice};
 use crate::clock;
 use crate::disk::{Access, DeviceFile, Disk, Hold, Stack};
-use crate::host::Notice;
 
 /// The limit for opening the volume, in I/O timeouts. Opening reads a few blocks, some of them twice.
 const OPEN_TIMEOUTS: u32 = 8;

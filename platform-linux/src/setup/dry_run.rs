@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 
 use ostrakon_core::VolumeId;
 use ostrakon_fence::Covered;
+use ostrakon_host::Watchdog;
 use ostrakon_sys::leftovers::{Leftover, OpenDevice};
 use ostrakon_sys::problem::Problem;
 use rustix::fs::Access;
 
 use super::{Cause, Findings, Options, Setup, Topic, boot_mounts, hold_port};
 use crate::entropy;
-use crate::host::Watchdog;
 use crate::untrusted::shell_line;
 
 /// Whether a node of this volume runs on this host, and so already holds the port and the watchdog.

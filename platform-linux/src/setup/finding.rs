@@ -4,11 +4,11 @@
 use std::cell::LazyCell;
 use std::fmt::{self, Display};
 
+use ostrakon_host::Notice;
 use ostrakon_sys::problem::{Culprit, Problem};
 
 use super::Options;
 use super::hazard::{Deployment, Hazard};
-use crate::host::Notice;
 
 /// What a finding is about. The names appear in `check --json`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize)]

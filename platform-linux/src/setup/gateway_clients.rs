@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use ostrakon_host::kv;
 use ostrakon_sys::local_users::user_name;
 use ostrakon_sys::tcp::Connection;
 
 use super::finding::TopicFindings;
-use crate::kv;
 
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ostrakon_core::store::SeatNumber;
+use ostrakon_host::Part;
 use ostrakon_mirror::blocks::other;
 use ostrakon_offline::mirror::{ERASE_REPLICA, Location, assume_undo_dir};
 use ostrakon_offline::witness::{self, open};
@@ -23,7 +24,6 @@ use super::replica::{self, Expected};
 use super::{Cause, Failure, Findings, Options, Topic, advice, disk_probe, hold_port_of};
 use crate::clock;
 use crate::disk::{Access, DeviceFile, Stack};
-use crate::host::Part;
 use crate::placement::roster::{AdminClient, Roster};
 
 /// A voter that can read its replica waits only this long for the witness.

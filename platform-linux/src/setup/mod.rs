@@ -53,6 +53,7 @@ pub(crate) use mirror::COPY_ADDR;
 pub(crate) use options::{Fence, Options, ServiceOptions, TestDeviceOptions};
 use ostrakon_core::{Ballot, LogEntry, Rid, Term, VolumeId};
 use ostrakon_fence::{FenceConfig, FenceMap};
+use ostrakon_host::HookCommands;
 use ostrakon_supervisor::ProgramOptions;
 use ostrakon_sys::runtime::RuntimeDir;
 pub(crate) use own_unit::{FileUsage, NeededFile, OwnUnit, UnitProblem};
@@ -62,7 +63,6 @@ pub(crate) use risks::ReplicatedVolume;
 pub(crate) use service::report_namespaces;
 
 use crate::clock;
-use crate::host::HookCommands;
 
 /// The options, together with what the preflight checks resolved for them on this host.
 #[derive(Clone)]

@@ -4,13 +4,13 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use ostrakon_host::Part;
 use ostrakon_offline::Volume;
 use ostrakon_sys::address::HostAddress;
 use ostrakon_sys::echo::Echo;
 use ostrakon_sys::netlink::Link;
 
 use super::{Cause, Findings, Options, Topic};
-use crate::host::Part;
 use crate::placement::roster::{AdminClient, NoReplyReason, Roster, rival, sends_challenge};
 use crate::placement::{CloneRecord, StateDir};
 

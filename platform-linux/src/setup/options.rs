@@ -10,6 +10,7 @@ use ostrakon_core::store::{SeatHolder, SeatNumber};
 use ostrakon_core::{Config, Duration, FenceParam, Rid, VoterConfig};
 use ostrakon_fence::coverage::Silencing;
 use ostrakon_fence::{FenceAgent, Volatile};
+use ostrakon_host::HookCommands;
 use ostrakon_mirror::UndoPolicy;
 use ostrakon_supervisor::service::{Filesystem, Launch, Service};
 use ostrakon_supervisor::{OnExit, ProcessSettings};
@@ -18,7 +19,6 @@ use ostrakon_sys::root::Root;
 use ostrakon_sys::runtime::RuntimeDir;
 
 use super::{Hazard, unit};
-use crate::host::HookCommands;
 use crate::placement::Policy;
 use crate::{clock, machine};
 

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ostrakon_core::store::SeatNumber;
+use ostrakon_host::Copies;
 use ostrakon_mirror::blocks::{CopyLabel, Label, WitnessView, other};
 use ostrakon_mirror::rules::{Standing, WitnessId};
 use ostrakon_offline::mirror::Heartbeat;
@@ -17,7 +18,6 @@ use ostrakon_sys::runtime::RuntimeDir;
 
 use super::Options;
 use super::split_brain::{self, LocalReplica};
-use crate::host::Copies;
 use crate::untrusted::{printable, shell_line};
 
 const PROMOTE: &str = Copies::PROMOTE;

@@ -1,10 +1,10 @@
 //! Sizes the store's page cache, from `--store-cache` or the usable memory.
 //! The preflight check rejects a size above half of that memory.
 
+use ostrakon_host::CacheSize;
 use ostrakon_sys::memory_size::usable_bytes;
 
 use super::{Cause, Findings, Options, Topic};
-use crate::host::CacheSize;
 
 impl Options {
     pub(crate) fn cache_size(&self) -> CacheSize {

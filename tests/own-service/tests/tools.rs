@@ -8,8 +8,9 @@ use std::time::Duration;
 use ostrakon_core::server::{Reply, Request};
 use ostrakon_core::{Ballot, FenceParam, Rid, Service, VoterConfig};
 use ostrakon_harness::fixture::{Fixture, free_addr};
+use ostrakon_host::HeapMemory;
 use ostrakon_linux::disk::Access;
-use ostrakon_linux::host::{HeapMemory, Host, HostOptions, Order, Orders};
+use ostrakon_linux::host::{Host, HostOptions, Order, Orders};
 use ostrakon_linux::offline::Volume;
 
 const FORMAT: &str = "format IMAGE --size 16M --quorum-count 1 --clients-max 8";

@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
-use ostrakon_linux::kv::{self, Entry, Field, LeaseId, Relation};
+use ostrakon_host::kv::{self, Entry, Field, LeaseId, Relation};
 
 use super::request::demand_key;
 use crate::error::{Error, Result};

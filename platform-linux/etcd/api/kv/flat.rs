@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use ostrakon_core::store::Layout;
-use ostrakon_linux::kv::{self, LeaseId, Op, Request};
+use ostrakon_host::kv::{self, LeaseId, Op, Request};
 use ostrakon_offline::store::limit::Limit;
 
 use super::condition::Condition;

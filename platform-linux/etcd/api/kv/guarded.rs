@@ -16,7 +16,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use ostrakon_core::store::LIST_LENGTH_MAX;
-use ostrakon_linux::kv::{Detail, Entry, LeaseId, Op, Range, Relation};
+use ostrakon_host::kv::{Detail, Entry, LeaseId, Op, Range, Relation};
 
 use super::condition::{Condition, Operand};
 use super::flat::{self, Action, Plan};

@@ -4,7 +4,7 @@
 //! a large response only once.
 
 use ostrakon_core::store::KEY_BYTES_MAX;
-use ostrakon_linux::kv::{self, Entry, Op};
+use ostrakon_host::kv::{self, Entry, Op};
 
 use super::read::{Counting, Read};
 use crate::api::{Caller, access};

@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 
-use ostrakon_linux::kv::{Detail, Entry, Op, Range};
+use ostrakon_host::kv::{Detail, Entry, Op, Range};
 
 use super::request::demand_key;
 use crate::error::{Error, Result};

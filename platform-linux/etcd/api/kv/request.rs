@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use ostrakon_core::store::Layout;
-use ostrakon_linux::kv::LeaseId;
+use ostrakon_host::kv::LeaseId;
 use ostrakon_offline::store::limit::Limit;
 
 use super::condition::Condition;

@@ -2,7 +2,7 @@
 //! a separate store request, pinned to the first one's revision.
 
 use bytes::Bytes;
-use ostrakon_linux::kv::{Detail, Op, Part, Range, Request};
+use ostrakon_host::kv::{Detail, Op, Part, Range, Request};
 use tonic::Status;
 
 use super::request::demand_key;

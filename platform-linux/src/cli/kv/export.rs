@@ -6,6 +6,10 @@ use std::collections::BTreeSet;
 use std::io::{self, BufWriter};
 use std::path::PathBuf;
 
+use ostrakon_host::kv::{
+    Connection, Detail, Error, Failure, Keys, LeaseId, Op, Part, PartialKeys, Range, Request,
+    UNFINISHED_IMPORT, read_users,
+};
 use ostrakon_offline::archive::{ENDED_LEASE_MS, Gaps, Leases, Users, Writer, describe_ended_leases};
 use ostrakon_offline::change::ChangeError;
 use ostrakon_offline::store::{Salvage, Source, StoreError};
@@ -15,10 +19,6 @@ use super::offline::Reading;
 use super::progress;
 use super::session::{CommandError, Volume};
 use crate::cli::{Exit, advice};
-use crate::kv::{
-    Connection, Detail, Error, Failure, Keys, LeaseId, Op, Part, PartialKeys, Range, Request,
-    UNFINISHED_IMPORT, read_users,
-};
 use crate::untrusted::printable;
 
 /// Back up the store: write all keys of one revision to standard output.

@@ -4,13 +4,14 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
+use ostrakon_host::kv::{self, Detail, Keys, LeaseId, Op, Part, Range, Request, Role};
+
 use super::hyphens::value_from_input;
 use super::lease::parse_lease;
 use super::offline::Reading;
 use super::print::{Output, Style};
 use super::session::{CommandError, Target};
 use crate::cli::Exit;
-use crate::kv::{self, Detail, Keys, LeaseId, Op, Part, Range, Request, Role};
 
 // The key or key range that a command operates on.
 #[derive(clap::Args, Debug)]

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use ostrakon_host::kv::{Control, Error, Extension, Failure, LeaseId, Part};
 use ostrakon_offline::archive::{lease_name, set_bytes};
 use serde_json::json;
 
@@ -11,7 +12,6 @@ use super::print::{Output, Style};
 use super::session::{CommandError, Target};
 use crate::cli::show::print_text;
 use crate::cli::{Exit, time};
-use crate::kv::{Control, Error, Extension, Failure, LeaseId, Part};
 use crate::untrusted::{printable, printable_json};
 
 /// Ten years. A longer time is a typing error.

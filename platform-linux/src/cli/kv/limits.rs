@@ -2,9 +2,9 @@
 //! limit and its remedy. The leader would only report that the request is invalid.
 
 use ostrakon_core::store::Layout;
+use ostrakon_host::kv::{Op, Request};
 use ostrakon_offline::store::limit::Limit;
 
-use crate::kv::{Op, Request};
 pub(super) use ostrakon_offline::store::limit::UPGRADE;
 
 /// Checks key lengths and operation counts. Without the store's `layout`, the highest possible limits apply.

@@ -11,6 +11,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ostrakon_core::{Duration, Instant};
+use ostrakon_host::kv::{Connection, Error, LeaseId, Lock, Op, Request, Tenure};
 use ostrakon_supervisor::{Ending, Holder, HolderEnd, HolderSocket};
 use ostrakon_sys::{kernel, memory_lock};
 use signal_hook::consts::{SIGTSTP, SIGTTIN, SIGTTOU};
@@ -19,7 +20,6 @@ use super::session::{CommandError, Session, Volume};
 use crate::cli::Exit;
 use crate::cli::mount_args::milliseconds;
 use crate::clock;
-use crate::kv::{Connection, Error, LeaseId, Lock, Op, Request, Tenure};
 use crate::stderr_log::log_error;
 use crate::untrusted::printable;
 

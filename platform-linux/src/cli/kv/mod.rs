@@ -21,8 +21,9 @@ mod session;
 mod txn;
 pub(super) mod verify;
 
+use ostrakon_host::kv::{Control, Request};
+
 use super::Exit;
-use crate::kv::{Control, Request};
 pub(super) use session::read_store_layout;
 use session::{CommandError, Target};
 pub(super) use verify::print_damage;

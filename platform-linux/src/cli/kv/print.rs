@@ -3,12 +3,12 @@
 
 use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
 
+use ostrakon_host::kv::{Entry, LeaseId, Part, Role, Usage};
 use ostrakon_offline::archive::{lease_name, set_bytes};
 use serde_json::{Value, json};
 
 use super::session::CommandError;
 use crate::cli::Exit;
-use crate::kv::{Entry, LeaseId, Part, Role, Usage};
 use crate::untrusted::{printable, printable_json};
 
 /// Which parts of a response the text output shows. JSON output shows all of them.

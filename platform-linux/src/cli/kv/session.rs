@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ostrakon_core::SuperBlock;
 use ostrakon_core::store::{LARGE_REQUEST_BYTES_LIMIT, Layout};
+use ostrakon_host::kv::{Connection, Control, Error, Failure, Keys, Op, PartialKeys, Request};
 use ostrakon_offline::StoreHead;
 use ostrakon_offline::store::StoreError;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
@@ -21,7 +22,6 @@ use crate::cli::Exit;
 use crate::cli::exit::of_store_error;
 use crate::cli::mount_args::milliseconds;
 use crate::disk::Access;
-use crate::kv::{Connection, Control, Error, Failure, Keys, Op, PartialKeys, Request};
 use crate::node;
 
 // The arguments of the commands that connect to a leader. A doc comment would replace their help text.
@@ -312,7 +312,7 @@ fn exit_of(error: &Error) -> Exit {
         Error::Store(Failure::Malformed) => Exit::Usage,
         Error::Store(Failure::Damaged(_) | Failure::Stuck { .. }) => Exit::Failed,
         Error::Store(_) | Error::UnfinishedImport => Exit::Refused,
-        Error::System(_) | Error::NoRoom | Error::Closed | Error::BadAnswer => Exit::Failed,
+        _ => Exit::Failed,
     }
 }
 

@@ -5,12 +5,12 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use ostrakon_host::kv::{Compare, Field, Keys, LeaseId, Op, Range, Relation, Request};
 
 use super::lease::parse_lease;
 use super::print::Style;
 use super::session::{CommandError, Target, read_value};
 use crate::cli::Exit;
-use crate::kv::{Compare, Field, Keys, LeaseId, Op, Range, Relation, Request};
 use crate::untrusted::printable;
 
 /// Run a transaction: apply operations atomically if conditions hold.

@@ -4,6 +4,7 @@
 
 use std::path::PathBuf;
 
+use ostrakon_host::kv::UNFINISHED_IMPORT;
 use ostrakon_mirror::rules::Standing;
 use ostrakon_offline::Volume;
 use ostrakon_offline::archive::set_bytes;
@@ -24,7 +25,6 @@ use crate::cli::seat::Stopped;
 use crate::cli::show::print_text;
 use crate::cli::{Exit, advice};
 use crate::disk::Access;
-use crate::kv::UNFINISHED_IMPORT;
 use crate::setup::late_write_time;
 use crate::untrusted::printable_json;
 

@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
 use ostrakon_core::Duration;
+use ostrakon_host::Orders;
 use ostrakon_offline::Volume;
 
 use super::file::ServiceFile;
@@ -16,7 +17,6 @@ use crate::cli::Exit;
 use crate::cli::status::corruption::DiskState;
 use crate::cli::target::Configured;
 use crate::disk::Access;
-use crate::host::Orders;
 use crate::node;
 use crate::placement::roster::AdminClient;
 use crate::placement::{ClusterView, LeaderReply, Progress, ServiceSnapshot, StandbyCommand, Subject};
@@ -185,6 +185,6 @@ impl Cluster {
 
     pub(super) fn was_interrupted(&self) -> bool {
         // The signal handlers replace the initial order, `Stay`.
-        self.orders.standing() != crate::host::Order::Stay
+        self.orders.standing() != ostrakon_host::Order::Stay
     }
 }

@@ -2,9 +2,9 @@
 //! Their state comes from the *roster*, the leader's list of voters and their health.
 
 use ostrakon_core::Duration;
+use ostrakon_host::{Copies, Part};
 
 use crate::cli::service::cluster::Cluster;
-use crate::host::{Copies, Part};
 use crate::placement::roster::{ARRIVAL_TIME, Roster, Voter};
 
 /// A leader pauses for up to 16 s before it retries a resync.

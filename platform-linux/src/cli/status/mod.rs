@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use ostrakon_core::store::SeatNumber;
+use ostrakon_host::Fill;
 use ostrakon_offline::first_layout::FenceRing;
 use ostrakon_offline::seats::Seats;
 use ostrakon_offline::{Region, StoreHead, Volume};
@@ -21,7 +22,6 @@ use super::service::health::{Health, Verdict};
 use super::service::unit_file::UnitFile;
 use super::{Exit, service, show};
 use crate::disk::Access;
-use crate::host::Fill;
 use crate::placement::roster::AdminClient;
 use crate::untrusted::{printable, printable_json, printable_lines};
 

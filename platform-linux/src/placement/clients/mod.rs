@@ -17,11 +17,11 @@ use std::{io, thread};
 
 use ostrakon_core::format::wire::{Command, RequestId, Status};
 use ostrakon_core::{Duration, Event, Instant, Mount, Service};
+use ostrakon_host::{HeapMemory, HostEvent};
 use ostrakon_supervisor::service::Address;
 use ostrakon_sys::address::HostAddress;
 use ostrakon_sys::tcp::Connection;
 
-use crate::host::{HeapMemory, HostEvent};
 use crate::stderr_log::log_error;
 use crate::{clock, entropy};
 use table::Table;

@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use ostrakon_core::durable::{Label, Problem};
 use ostrakon_core::{Duration, Instant};
 use ostrakon_fence::{ClientHosts, FenceConfig};
+use ostrakon_host::{Fill, HostEvent, Notice, Orders};
 use ostrakon_offline::Volume;
 use ostrakon_offline::state::{State, read_state};
 
 use super::client_fences::ClientFences;
 use super::own_clients::OwnClients;
 use crate::disk::Access;
-use crate::host::{Fill, HostEvent, Notice, Orders};
 use crate::placement::background::Background;
 use crate::placement::roster::{Role, Roster, Voter};
 use crate::placement::{ApplicationServer, VoterMount};

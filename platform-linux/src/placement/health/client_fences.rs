@@ -10,6 +10,7 @@ use std::sync::Arc;
 use ostrakon_core::durable::FencedClient;
 use ostrakon_core::{Duration, FenceOutcome, FenceRequest, FenceStatus, Instant, LogEntry, Rid, VolumeId};
 use ostrakon_fence::{ClientHosts, FenceAgent, FenceConfig, FenceMap, FenceReport, Fencer, client_as_victim};
+use ostrakon_host::{HostEvent, Notice, Orders};
 use ostrakon_sys::leftovers::Disks;
 use ostrakon_sys::runtime::{Note, RuntimeDir};
 
@@ -17,7 +18,6 @@ use super::boot_allowance::{BOOT_ALLOWANCE, BootAllowance};
 use super::fenced_hosts::FencedHosts;
 use super::powered_off::PoweredOff;
 use crate::clock;
-use crate::host::{HostEvent, Notice, Orders};
 use crate::placement::background::Background;
 use crate::placement::self_check::truncate_reason;
 use crate::placement::{ApplicationServer, VoterMount};

@@ -11,9 +11,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use ostrakon_core::{Duration, Eagerness, Event, Fault, Instant, VolumeId};
+use ostrakon_host::{DeviceHandle, HostEvent, Orders};
 
 use super::write_proof::{Proof, WriteProof};
-use crate::host::{DeviceHandle, HostEvent, Orders};
 use crate::placement::background::Background;
 use crate::placement::roster::{is_listening, rival, search_rival, serves_other_volume};
 use crate::placement::{CloneRecord, StateDir, VoterMount};

@@ -2,11 +2,11 @@
 
 use ostrakon_core::Instant;
 use ostrakon_core::platform::earliest;
+use ostrakon_host::{HostEvent, LoopExtension, Order, Steering};
 
 use super::HealthMonitor;
 use super::ports::Knocks;
 use super::unreturned::UnreturnedHosts;
-use crate::host::{HostEvent, LoopExtension, Order, Steering};
 use crate::placement::roster::Role;
 use crate::placement::{Member, NodeService, VoterMount};
 

@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 
 use ostrakon_core::{Event, Instant, LogEntry, Rid};
 use ostrakon_fence::{Confidence, QuerySchedule, fence_param, host_at};
+use ostrakon_host::{HostEvent, Notice, Orders};
 
 use super::HealthMonitor;
-use crate::host::{HostEvent, Notice, Orders};
 use crate::placement::background::Background;
 use crate::placement::roster::Role;
 use crate::placement::self_check::truncate_reason;

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use ostrakon_core::{Event, LogEntry, Rid};
+use ostrakon_host::{HostEvent, Notice};
 
-use crate::host::{HostEvent, Notice};
 use crate::placement::VoterMount;
 
 #[derive(Debug, Default)]

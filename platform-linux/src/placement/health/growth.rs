@@ -7,11 +7,11 @@ use std::sync::atomic::Ordering;
 
 use ostrakon_core::store::{Dimensions, Layout};
 use ostrakon_core::{Duration, Instant, SuperBlock};
+use ostrakon_host::{MirrorHealthChannel, Orders};
 use ostrakon_offline::format::describe;
 use ostrakon_offline::mirror::publish_limits;
 use ostrakon_offline::store::growth::{Storage, plan_online};
 
-use crate::host::{MirrorHealthChannel, Orders};
 use crate::placement::VoterMount;
 use crate::placement::background::Background;
 use crate::placement::roster::{GrowthCommand, GrowthGoal, GrowthResponse, GrowthStep};

@@ -9,8 +9,8 @@
 //! | cannot read the store's first blocks | a healthy standby | 15 s |
 
 use ostrakon_core::{Duration, Instant};
+use ostrakon_host::Part;
 
-use crate::host::Part;
 use crate::placement::roster::{ARRIVAL_TIME, Roster};
 use crate::placement::{Bulletin, ClusterView, HostView, MountId, Obstacle};
 

@@ -42,6 +42,7 @@ use std::sync::atomic::Ordering;
 use ostrakon_core::platform::earliest;
 use ostrakon_core::server::stream::Backend;
 use ostrakon_core::{DiskTrouble, Duration, Eagerness, Event, Fault, Instant, VolumeId};
+use ostrakon_host::{Fill, HostEvent, MirrorHealthChannel, Notice, Orders, Part, Steering};
 
 pub(crate) use self::extension::VoterExtension;
 pub(crate) use self::gateway::{GatewayFault, GatewayHealth, GatewayReport};
@@ -65,7 +66,6 @@ use super::roster::{COMMANDS, Message, Role, Roster, Voter};
 use super::self_check::{SelfCheck, truncate_reason};
 use super::successors::SuccessorWatch;
 use super::{Member, MountId, SelfCheckFn, ServiceSnapshot, VoterMount};
-use crate::host::{Fill, HostEvent, MirrorHealthChannel, Notice, Orders, Part, Steering};
 use crate::placement::CloneRecord;
 use crate::placement::{Effect, Reason};
 

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use ostrakon_core::durable::{FenceStage, FencedClient};
 use ostrakon_core::{Duration, Event, Instant, LogEntry, VolumeId};
 use ostrakon_fence::{FenceConfig, is_address_of_this_host};
+use ostrakon_host::application::report_as_voter;
+use ostrakon_host::{HostEvent, Orders};
 use ostrakon_offline::Volume;
 use ostrakon_offline::state::read_state;
 
-use crate::application::report_as_voter;
 use crate::disk::Access;
-use crate::host::{HostEvent, Orders};
 use crate::placement::background::Background;
 
 /// A state that takes longer to read counts as unreadable, which delays no fence.

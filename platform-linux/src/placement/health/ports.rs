@@ -20,9 +20,9 @@ use std::thread;
 
 use mio::net::TcpStream;
 use ostrakon_core::{Duration, Instant};
+use ostrakon_host::Orders;
 
 use crate::clock;
-use crate::host::Orders;
 use crate::net::port;
 use crate::placement::MountId;
 use crate::placement::roster::{Port, Roster, Voter};

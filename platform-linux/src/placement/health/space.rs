@@ -2,8 +2,7 @@
 //! for MVCC history that the store drops early for lack of space.
 
 use ostrakon_core::{Duration, Instant};
-
-use crate::host::Fill;
+use ostrakon_host::Fill;
 
 /// Usage must fall by this percentage of the quota before a warning clears. MVCC history makes usage
 /// fluctuate, and the warning must not flap.

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 
 use ostrakon_core::{Duration, Instant, Rid};
 use ostrakon_fence::How;
+use ostrakon_host::{HostEvent, Notice};
 
-use crate::host::{HostEvent, Notice};
 use crate::placement::VoterMount;
 use crate::placement::roster::Roster;
 

@@ -24,10 +24,10 @@ use std::thread;
 use ostrakon_core::format::wire::{Command, RequestId, Status};
 use ostrakon_core::platform::earliest;
 use ostrakon_core::{Ballot, BlockNo, Duration, Event, Instant, Rid, SuperBlock, Term};
+use ostrakon_host::{DeviceHandle, HostEvent, Orders};
 use ostrakon_offline::{is_free_block, superblock_of};
 
 use crate::disk::{AlignedBuffer, DeviceFile};
-use crate::host::{DeviceHandle, HostEvent, Orders};
 use crate::placement::VoterMount;
 use crate::placement::background::Background;
 

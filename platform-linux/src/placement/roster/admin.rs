@@ -8,6 +8,7 @@ use std::path::Path;
 
 use ostrakon_core::format::wire::Status;
 use ostrakon_core::{Duration, Event, Fault, Instant, Mount, NoService};
+use ostrakon_host::{HeapMemory, HostEvent, LoopExtension, Orders, Steering};
 use ostrakon_offline::{Table, Volume};
 use ostrakon_sys::problem::Problem;
 
@@ -15,7 +16,6 @@ use super::admin_link::AdminLink;
 use super::{GrowthCommand, Roster};
 use crate::clock;
 use crate::disk::Access;
-use crate::host::{HeapMemory, HostEvent, LoopExtension, Orders, Steering};
 use crate::placement::poller::{Poller, SLOW_LEADER_TIME};
 use crate::placement::{ClusterView, LeaderReply, MountId, Progress, StandbyCommand, Subject};
 

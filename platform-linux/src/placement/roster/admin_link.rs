@@ -5,12 +5,12 @@ use std::io;
 use std::path::Path;
 
 use ostrakon_core::{Duration, Instant, Mount, NoService};
+use ostrakon_host::{
+    EmbeddedClient, HeapMemory, Host, HostEvent, HostOptions, LoopExtension, Orders, Steering,
+};
 use ostrakon_offline::Volume;
 
 use crate::disk::Access;
-use crate::host::{
-    EmbeddedClient, HeapMemory, Host, HostEvent, HostOptions, LoopExtension, Orders, Steering,
-};
 
 const LEAVE_TIME: Duration = Duration::from_secs(1);
 

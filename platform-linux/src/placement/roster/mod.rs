@@ -24,6 +24,7 @@ mod switchover;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use ostrakon_host::{Copies, Fill, Part};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use access::{AccessGap, Admitted, ClientAccess, NameKind, TlsAccess, name_covers};
@@ -42,7 +43,6 @@ pub(crate) use switchover::{HANDBACK_TIME, MoveError, Switchover, UncleanStop};
 
 use super::chunks::MESSAGE_BYTES_MAX;
 use super::{Blocker, MountId};
-use crate::host::{Copies, Fill, Part};
 use crate::untrusted::shorten;
 
 /// Settings that should agree on all hosts, by their keys.

@@ -186,8 +186,9 @@ impl RosterServer {
 
 #[cfg(test)]
 mod tests {
+    use ostrakon_host::Part;
+
     use super::*;
-    use crate::host::Part;
     use crate::placement::roster::Role;
 
     const NOW: Instant = Instant(1);

@@ -4,7 +4,8 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use crate::host::{Copies, Part};
+use ostrakon_host::{Copies, Part};
+
 use crate::placement::roster::{AccessGap, Role, UnsupportedRelease, Voter};
 use crate::placement::{HostReport, MountId, Obstacle, Profile};
 

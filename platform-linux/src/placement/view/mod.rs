@@ -12,11 +12,12 @@ mod tests;
 
 use std::collections::BTreeSet;
 
+use ostrakon_host::{Copies, Part};
+
 pub(crate) use host::{Blocker, HostView};
 
 use super::roster::{Role, Roster};
 use super::{Bulletin, MountId, ServiceSnapshot};
-use crate::host::{Copies, Part};
 
 /// The cluster as its leader reports it. The default is a cluster of which nothing is known.
 #[derive(Clone, Debug, Default)]

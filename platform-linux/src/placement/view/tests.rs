@@ -1,7 +1,7 @@
 use ostrakon_core::Spares;
+use ostrakon_host::Part;
 
 use super::*;
-use crate::host::Part;
 use crate::placement::roster::{ClientAccess, TlsAccess, Voter};
 use crate::placement::{HostReport, Obstacle, Profile};
 

@@ -4,10 +4,10 @@
 use ostrakon_core::Fault;
 use ostrakon_core::format::hello::Offer;
 use ostrakon_core::format::wire::Status;
+use ostrakon_host::Part;
 use ostrakon_offline::super_error_text;
 
 use super::store;
-use crate::host::Part;
 
 /// The kind of a fault, and its message.
 pub(in crate::report) fn kind_and_message(fault: &Fault) -> (&'static str, String) {

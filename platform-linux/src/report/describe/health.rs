@@ -5,10 +5,10 @@ use std::net::IpAddr;
 
 use ostrakon_core::{Event, Rid};
 use ostrakon_fence::FenceReport;
+use ostrakon_host::{Copies, Fill, Part};
 use serde_json::json;
 
 use super::{Description, new_description};
-use crate::host::{Copies, Fill, Part};
 use crate::report::names::Names;
 
 pub(super) fn impaired(part: Part, why: Option<&str>) -> Description {

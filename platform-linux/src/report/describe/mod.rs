@@ -13,6 +13,7 @@ mod waiting;
 use ostrakon_core::{Ballot, Event, Fault, GaveUp, Rid, Silenced, Unmounted, VolumeId};
 use ostrakon_fence::coverage::Survives;
 use ostrakon_fence::{FenceReport, How};
+use ostrakon_host::{HostEvent, Notice};
 pub(crate) use waiting::describe_boot_wait;
 
 use std::net::SocketAddr;
@@ -23,7 +24,6 @@ pub(super) use self::fault::kind_and_message;
 use self::program::describe_program;
 use self::store::describe_store;
 use super::names::Names;
-use crate::host::{HostEvent, Notice};
 use crate::untrusted::{printable, printable_json, printable_message};
 
 /// An event in the form in which it is logged.

@@ -1,10 +1,10 @@
 //! Log events about service placement: whether this host is eligible, which hosts could take over,
 //! maintenance and handovers, and the names and I/O timeouts of the other hosts.
 
+use ostrakon_host::Notice;
 use serde_json::json;
 
 use super::{Description, new_description};
-use crate::host::Notice;
 
 pub(super) fn describe(notice: &Notice) -> Description {
     match notice {

@@ -13,11 +13,11 @@ use ostrakon_core::{
 use ostrakon_fence::coverage::Silencing;
 use ostrakon_fence::{FenceReport, How};
 use ostrakon_harness::promises;
+use ostrakon_host::{HookReport, HostEvent, Notice, Occasion, Wait, Waiting};
 use ostrakon_supervisor::{Condition, End, Ending, Limit, RunnerEvent};
 use serde_json::Value;
 
 use super::Narrator;
-use crate::host::{HookReport, HostEvent, Notice, Occasion, Wait, Waiting};
 
 const KINDS: [&str; 1] = ["event"];
 

@@ -4,11 +4,11 @@
 use std::net::SocketAddr;
 
 use ostrakon_core::{Ballot, Instant};
+use ostrakon_host::{AwaitedRequest, CANDIDATE_REPORT_DELAY, Wait, Waiting};
 use serde_json::json;
 
 use super::{Description, new_description};
 use crate::clock;
-use crate::host::{AwaitedRequest, CANDIDATE_REPORT_DELAY, Wait, Waiting};
 
 pub(super) fn describe(waiting: &Waiting) -> Description {
     // Each arm gives the stable value of the `for` field, further JSON fields, and the message.
@@ -128,10 +128,7 @@ pub(crate) fn describe_boot_wait(target: &str, leader: Ballot, addr: SocketAddr,
 /// The `waiting` event for a fence request of `predecessor` that may still take effect.
 pub(super) fn for_request(predecessor: Ballot, request: AwaitedRequest, text: &str) -> Description {
     let fields = json!({
-        "for": match request {
-            AwaitedRequest::OfCandidate => "candidate",
-            AwaitedRequest::ForClient => "client_fence",
-        },
+        "for": request.name(),
         "seconds": CANDIDATE_REPORT_DELAY.as_millis_ceil() / 1000,
         "message": text,
         "victim_rid": predecessor.rid.to_string(),
@@ -143,9 +140,9 @@ pub(super) fn for_request(predecessor: Ballot, request: AwaitedRequest, text: &s
 #[cfg(test)]
 mod tests {
     use ostrakon_core::{Duration, Rid, Term};
+    use ostrakon_host::Occasion;
 
     use super::*;
-    use crate::host::Occasion;
 
     #[test]
     fn wait_messages_include_remedy() {

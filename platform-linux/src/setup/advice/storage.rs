@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use ostrakon_host::Notice;
 use ostrakon_offline::{StoreHead, Volume};
 
 use super::machine::hypervisor;
 use super::paths::below;
 use crate::disk::Stack;
-use crate::host::Notice;
 use crate::setup::{Findings, Hazard, Options, Topic};
 
 /// Vendor name prefixes of virtual disks.

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use ostrakon_core::{Duration, VolumeId};
+use ostrakon_host::HostEvent;
 use ostrakon_offline::mirror::{CreateOptions, create};
 use ostrakon_sys::runtime::RuntimeDir;
 
 use super::*;
-use crate::host::HostEvent;
 use crate::report::Narrator;
 
 const VIRTUAL_MACHINE: &str = "put proc/cpuinfo 'flags : hypervisor'";

@@ -4,6 +4,9 @@
 use ostrakon_core::Geometry;
 use ostrakon_core::store::Layout;
 use ostrakon_core::store::tools::{LEASE_CHARGE, Packing, put_charge};
+use ostrakon_host::kv::{
+    Connection, Detail, Entry, Error, Extension, Failure, Keys, LeaseId, Op, Part, Range, Request, USERS_SLOT,
+};
 use ostrakon_offline::archive::Users;
 use ostrakon_offline::store::declaration::{Declaration, FORMAT_AGAIN};
 use ostrakon_offline::store::growth::volume_mib_for;
@@ -14,9 +17,6 @@ use super::refused;
 use super::spool::{KeyIndex, SpooledKey, Values};
 use crate::cli::kv::limits;
 use crate::cli::kv::session::CommandError;
-use crate::kv::{
-    Connection, Detail, Entry, Error, Extension, Failure, Keys, LeaseId, Op, Part, Range, Request, USERS_SLOT,
-};
 use crate::stderr_log::log_error;
 use crate::untrusted::printable;
 

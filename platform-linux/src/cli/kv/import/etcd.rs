@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::process::{Child, ChildStdout, Stdio};
 
+use ostrakon_host::kv::LeaseId;
 use ostrakon_offline::archive::Users;
 
 use super::input::Input;
@@ -13,7 +14,6 @@ use crate::cli::Exit;
 use crate::cli::etcd::gateway::Copied;
 use crate::cli::etcd::{cannot_start, gateway_program};
 use crate::cli::kv::session::CommandError;
-use crate::kv::LeaseId;
 
 fn failed(why: impl ToString) -> CommandError {
     CommandError::Because(Exit::Failed, why.to_string())

@@ -6,6 +6,7 @@ use std::io::{self, BufReader, Read, Seek};
 use std::os::fd::AsFd;
 
 use ostrakon_core::store::tools::{LEASE_CHARGE, Packing, put_charge};
+use ostrakon_host::kv::LeaseId;
 use ostrakon_offline::archive::Leases;
 use ostrakon_offline::compression::decompressor;
 
@@ -18,7 +19,6 @@ use super::spool::{self, KeyIndex, Spool, Values};
 use super::{Args, capacity, etcd, refused};
 use crate::cli::Exit;
 use crate::cli::kv::session::CommandError;
-use crate::kv::LeaseId;
 use crate::untrusted::printable;
 
 /// Input larger than this multiple of the store's capacity is no longer spooled. A stream is rejected at

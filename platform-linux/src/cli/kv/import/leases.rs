@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use ostrakon_host::kv::{Connection, Detail, Error, Failure, LeaseId};
 use ostrakon_offline::archive::lease_name;
 
 use super::capacity::entries;
@@ -13,7 +14,6 @@ use super::mark::Unfinished;
 use super::refused;
 use super::spool::KeyIndex;
 use crate::cli::kv::session::CommandError;
-use crate::kv::{Connection, Detail, Error, Failure, LeaseId};
 
 /// How many IDs a refusal lists. An interrupted import leaves fewer leases without a key.
 const LISTED_MAX: usize = 100;

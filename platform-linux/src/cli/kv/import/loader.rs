@@ -6,16 +6,16 @@ use std::sync::mpsc::{self, Sender};
 use std::thread;
 
 use ostrakon_core::store::{LIST_LENGTH_MAX, Layout};
+use ostrakon_host::kv::{
+    Answer, Compare, Connection, Control, Error, Extension, Failure, Field, Keys, LeaseId, Op, Part,
+    Relation, Request,
+};
 
 use super::capacity::request_bytes;
 use super::input::Content;
 use super::renewal::{Granted, Renewals};
 use crate::cli::kv::progress;
 use crate::cli::kv::session::CommandError;
-use crate::kv::{
-    Answer, Compare, Connection, Control, Error, Extension, Failure, Field, Keys, LeaseId, Op, Part,
-    Relation, Request,
-};
 
 /// Size limit of a transaction, so that other clients are not starved.
 const BATCH_BYTES: usize = 1 << 20;

@@ -23,6 +23,9 @@ mod text;
 
 use std::path::PathBuf;
 
+use ostrakon_host::kv::{
+    Connection, Detail, Error, Failure, IMPORT_SLOT, Keys, Op, Range, read_users, write_users,
+};
 use ostrakon_offline::archive::{Users, describe_ended_leases};
 use ostrakon_offline::mirror::select_temp_dir;
 use serde_json::json;
@@ -34,7 +37,6 @@ use crate::cli::Exit;
 use crate::cli::etcd::Source;
 use crate::cli::show::print_line;
 use crate::clock;
-use crate::kv::{Connection, Detail, Error, Failure, IMPORT_SLOT, Keys, Op, Range, read_users, write_users};
 use crate::stderr_log::log_error;
 use capacity::StoreSize;
 use input::Content;

@@ -4,13 +4,13 @@
 use std::io::{self, BufRead};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use ostrakon_host::kv::LeaseId;
 use ostrakon_offline::archive::{Gaps, Users, Version, Writer, bytes_of, users_of};
 use serde_json::Value;
 use serde_json::error::Category;
 
 use super::objects::each_object;
 use crate::cli::kv::lease::parse_lease;
-use crate::kv::LeaseId;
 
 const KINDS: &str = "expected an export, an etcd snapshot, lines such as \
     {\"key\":\"a\",\"value\":\"b\"}, or the output of `etcdctl get -w json`";

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use crate::kv::{Connection, Control, Error, Failure, LeaseId, Request};
+use ostrakon_host::kv::{Connection, Control, Error, Failure, LeaseId, Request};
 
 /// This many renewals are sent concurrently, to share log writes.
 const RENEWALS_AT_ONCE: usize = 32;

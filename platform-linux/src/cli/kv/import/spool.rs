@@ -5,11 +5,11 @@
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 
+use ostrakon_host::kv::LeaseId;
 use ostrakon_offline::sorted::{Sorted, Sorter};
 use ostrakon_offline::window::Window;
 
 use crate::cli::kv::session::CommandError;
-use crate::kv::LeaseId;
 
 const WRITE_BYTES: usize = 256 << 10;
 

@@ -1,9 +1,9 @@
 //! What a drill must see before it reports that a host works.
 
 use ostrakon_core::Duration;
+use ostrakon_host::Part;
 
 use super::Drill;
-use crate::host::Part;
 use crate::placement::{Activity, ClusterView, HostView, Progress};
 
 /// A service counts as ready before it has opened its ports and files, unless a check says otherwise.

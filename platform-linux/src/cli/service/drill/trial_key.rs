@@ -4,10 +4,10 @@
 use std::path::Path;
 
 use ostrakon_core::Duration;
+use ostrakon_host::kv::{Connection, Keys};
 
 use super::print_progress;
 use crate::cli::Exit;
-use crate::kv::{Connection, Keys};
 use crate::{clock, entropy};
 
 /// A key of the drill. It is deleted when this value is dropped.

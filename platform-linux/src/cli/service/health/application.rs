@@ -1,13 +1,13 @@
 //! A durable application in the report of `ostrakon status`: its version, its usage and its lost clients.
 
 use ostrakon_core::durable::{FenceStage, FencedClient, Label};
+use ostrakon_host::Fill;
 use ostrakon_offline::Volume;
 use ostrakon_offline::reserved::application_label;
 use ostrakon_offline::state::read_state;
 use serde_json::{Value, json};
 
 use super::Health;
-use crate::host::Fill;
 
 /// A limit of the setup, and so no finding that would make the cluster degraded.
 const TWO_VOTERS: &str = "\nFenced clients: a leader that hears no other voter cannot tell a dead host from its own \

@@ -4,7 +4,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::kv::{Connection, UNFINISHED_IMPORT};
+use ostrakon_host::kv::{Connection, UNFINISHED_IMPORT};
+
 use crate::placement::ClusterView;
 
 const TIMEOUT: Duration = Duration::from_secs(10);

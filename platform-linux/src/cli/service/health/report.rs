@@ -6,6 +6,7 @@
 
 use std::fmt;
 
+use ostrakon_host::{Copies, CopyStanding, Part};
 use ostrakon_offline::store::StoreError;
 
 use super::summary::PendingFailover;
@@ -13,7 +14,6 @@ use super::{Health, LeaderStatus};
 use crate::cli::advice::complete_for;
 use crate::clock;
 use crate::gateway_support::format_date;
-use crate::host::{Copies, CopyStanding, Part};
 use crate::placement::{Activity, Blocker, ClusterView, HostView, Obstacle};
 use crate::setup::GatewayClients;
 use crate::untrusted::{printable, shell_word};

@@ -17,8 +17,8 @@ use ostrakon_core::{
 use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::failure::{Failure, Result, ensure};
 use ostrakon_harness::processes::children;
+use ostrakon_host::HeapMemory;
 use ostrakon_linux::disk::Access;
-use ostrakon_linux::host::HeapMemory;
 use ostrakon_linux::offline::Volume;
 use ostrakon_linux::{clock, entropy};
 use rustix::process::{Signal, kill_process};

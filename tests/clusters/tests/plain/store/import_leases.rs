@@ -6,7 +6,8 @@ use std::process::{Output, Stdio};
 use ostrakon_harness::fixture::Fixture;
 use ostrakon_harness::fixture::namespace::within;
 use ostrakon_harness::wait::until;
-use ostrakon_linux::kv::{IMPORT_SLOT, LeaseId};
+use ostrakon_host::kv::IMPORT_SLOT;
+use ostrakon_linux::kv::LeaseId;
 use serde_json::{Value, json};
 
 use super::{Running, Site, words};
