@@ -12,6 +12,7 @@ use ostrakon_offline::mirror::{
     self, CreateOptions, ERASE_REPLICA, Location, MirrorError, Outcome, Promotion, Undone,
 };
 use ostrakon_offline::witness;
+use ostrakon_placement::roster::sends_challenge;
 
 use super::Exit;
 use super::exit::of_store_error;
@@ -19,7 +20,6 @@ use super::format::{self, StoreArgs, describe};
 use super::kv::print_damage;
 use super::show::print_text;
 use super::size::parse_size;
-use crate::placement::roster::sends_challenge;
 use crate::setup::recovery::leaderless_advice;
 use crate::setup::{Hazard, require_private_owner};
 use crate::stderr_log::log_error;

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use ostrakon_core::VolumeId;
 use ostrakon_host::Part;
 use ostrakon_offline::Volume;
+use ostrakon_placement::roster::AdminClient;
+use ostrakon_placement::{CloneRecord, ClusterView, StateDir};
 
 use super::Exit;
 use super::show::print_line;
 use crate::disk::Access;
-use crate::placement::roster::AdminClient;
-use crate::placement::{CloneRecord, ClusterView, StateDir};
 
 /// Accept a disk or a filesystem that looks like a clone.
 ///

@@ -13,8 +13,8 @@ use ostrakon_host::application::shutdown;
 use ostrakon_offline::Volume;
 use ostrakon_offline::reserved::{application_label, check_blank, check_owner};
 use ostrakon_offline::state::read_state;
+use ostrakon_placement::ApplicationServer;
 
-use crate::placement::ApplicationServer;
 use crate::setup::{Cause, Failure, Setup};
 use crate::stderr_log::log_error;
 

@@ -14,10 +14,10 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use ostrakon_placement::{GatewayFault, GatewayHealth};
 use ostrakon_sys::child::{describe, wait_for_end};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
-use crate::placement::{GatewayFault, GatewayHealth};
 use crate::stderr_log::log_error;
 
 /// The restart backoff in milliseconds. The gateway itself sleeps, because the thread that restarts it

@@ -24,6 +24,7 @@ use std::time::Duration;
 use ostrakon_core::Unmounted;
 use ostrakon_fence::Victims;
 use ostrakon_host::{Guard, MirrorHealthChannel, Notice, Order, Orders, Watchdog, WatchdogError};
+use ostrakon_placement::{GatewayHealth, HealthMonitor, Member, WriteTimes};
 use ostrakon_supervisor::Ending;
 use ostrakon_sys::leftovers::{exempt_own_address, restore_link};
 use ostrakon_sys::runtime::RuntimeDir;
@@ -36,7 +37,6 @@ pub(crate) use gateway::{GatewayProcess, GatewayStartError, PAUSE_VARIABLE};
 pub(crate) use signals::{NOT_CLEAN, catch_signals, explain_blocked_exit, handle_signals, ignores_hangups};
 
 use crate::clock;
-use crate::placement::{GatewayHealth, HealthMonitor, Member, WriteTimes};
 use crate::report::notify::heartbeat_interval;
 use crate::report::{Metrics, Notify, Printer, Reporter};
 use crate::setup::{COPY_ADDR, Cause, Failure, Options, Setup, hold_port, hold_port_of};

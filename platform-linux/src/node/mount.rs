@@ -12,6 +12,10 @@ use ostrakon_host::{
 use ostrakon_mirror::blocks::holder;
 use ostrakon_offline::Volume;
 use ostrakon_offline::reserved::application_label;
+use ostrakon_placement::roster::Voter;
+use ostrakon_placement::{
+    ApplicationServer, Board, Grower, HealthMonitor, Member, Network, NodeService, VoterExtension, WriteTimes,
+};
 use ostrakon_sys::runtime::RuntimeDir;
 
 use super::claim::claim;
@@ -22,10 +26,6 @@ use super::seat::HeldSeat;
 use super::stall::{BEAT_INTERVAL, StallWatch};
 use super::{DiskWait, Node, failed};
 use crate::disk::{Access, Stack};
-use crate::placement::roster::Voter;
-use crate::placement::{
-    ApplicationServer, Board, Grower, HealthMonitor, Member, Network, NodeService, VoterExtension, WriteTimes,
-};
 use crate::report::{Notify, notify};
 use crate::setup::{Cause, Failure, ReplicatedVolume, leader};
 use crate::{clock, entropy};

@@ -8,11 +8,11 @@ use ostrakon_core::store::SeatNumber;
 use ostrakon_core::{Duration, FenceParam, LogEntry};
 use ostrakon_fence::published;
 use ostrakon_offline::Volume;
+use ostrakon_placement::roster::{Role, Settings, Voter};
+use ostrakon_placement::{CheckScope, Effect, NetworkNeeds, Profile, Reason, SelfCheckFn};
 use ostrakon_supervisor::service::Address;
 
 use crate::disk::Access;
-use crate::placement::roster::{Role, Settings, Voter};
-use crate::placement::{CheckScope, Effect, NetworkNeeds, Profile, Reason, SelfCheckFn};
 use crate::setup::{Finding, Options, ReplicatedVolume, Setup, Topic, leader};
 use crate::{clock, machine};
 

@@ -4,12 +4,12 @@
 use ostrakon_core::Duration;
 use ostrakon_fence::{Chain, Covered, FenceEffect, FenceMap, Volatile};
 use ostrakon_offline::witness;
+use ostrakon_placement::roster::Roster;
 use ostrakon_sys::bounded;
 use ostrakon_sys::problem::Problem;
 
 use super::{Cause, Findings, Hazard, Options, Topic};
 use crate::clock;
-use crate::placement::roster::Roster;
 
 const RESTART_VOTERS: &str = "Restart the voters, one at a time";
 

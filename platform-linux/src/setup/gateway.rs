@@ -7,13 +7,13 @@ use std::net::{SocketAddr, TcpListener};
 
 use ostrakon_offline::StoreHead;
 use ostrakon_offline::store::limit::Limit;
+use ostrakon_placement::roster::{AdminClient, ClientAccess, Role, Roster, Voter};
 use ostrakon_sys::problem::Problem;
 
 use super::finding::TopicFindings;
 use super::gateway_clients::{GatewayClients, is_auth_enabled};
 use super::{Cause, Findings, Level, Options, Topic, dry_run};
 use crate::disk::Access;
-use crate::placement::roster::{AdminClient, ClientAccess, Role, Roster, Voter};
 
 /// The facts about the gateway that `cli` has collected.
 pub(crate) struct GatewaySetup {

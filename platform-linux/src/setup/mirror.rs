@@ -15,6 +15,7 @@ use ostrakon_mirror::blocks::other;
 use ostrakon_offline::mirror::{ERASE_REPLICA, Location, assume_undo_dir};
 use ostrakon_offline::witness::{self, open};
 use ostrakon_offline::{StoreHead, Volume};
+use ostrakon_placement::roster::{AdminClient, Roster};
 use ostrakon_sys::bounded;
 use ostrakon_sys::problem::Problem;
 
@@ -24,7 +25,6 @@ use super::replica::{self, Expected};
 use super::{Cause, Failure, Findings, Options, Topic, advice, disk_probe, hold_port_of};
 use crate::clock;
 use crate::disk::{Access, DeviceFile, Stack};
-use crate::placement::roster::{AdminClient, Roster};
 
 /// A voter that can read its replica waits only this long for the witness.
 const WITNESS_TIME: Duration = Duration::from_secs(1);
@@ -297,7 +297,7 @@ pub(super) fn examine_for_check(
         }
         None => findings.about(Topic::Copy).warn(
             "no leader responds, so this host cannot tell whether the replicas are in sync",
-            match crate::placement::roster::answering_leader(volume) {
+            match ostrakon_placement::roster::answering_leader(volume) {
                 Some(addr) => format!("A leader is alive at {addr}. Run `ostrakon status` on its host"),
                 None => {
                     super::recovery::leaderless_advice(volume, options.replica.as_deref()).unwrap_or_default()

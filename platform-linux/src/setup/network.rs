@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use ostrakon_host::Part;
 use ostrakon_offline::Volume;
+use ostrakon_placement::roster::{AdminClient, NoReplyReason, Roster, rival, sends_challenge};
+use ostrakon_placement::{CloneRecord, StateDir};
 use ostrakon_sys::address::HostAddress;
 use ostrakon_sys::echo::Echo;
 use ostrakon_sys::netlink::Link;
 
 use super::{Cause, Findings, Options, Topic};
-use crate::placement::roster::{AdminClient, NoReplyReason, Roster, rival, sends_challenge};
-use crate::placement::{CloneRecord, StateDir};
 
 const PINGS: u32 = 10;
 const PING_PAUSE: Duration = Duration::from_millis(150);

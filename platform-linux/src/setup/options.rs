@@ -12,6 +12,7 @@ use ostrakon_fence::coverage::Silencing;
 use ostrakon_fence::{FenceAgent, Volatile};
 use ostrakon_host::HookCommands;
 use ostrakon_mirror::UndoPolicy;
+use ostrakon_placement::Policy;
 use ostrakon_supervisor::service::{Filesystem, Launch, Service};
 use ostrakon_supervisor::{OnExit, ProcessSettings};
 use ostrakon_sys::leftovers::Disks;
@@ -19,7 +20,6 @@ use ostrakon_sys::root::Root;
 use ostrakon_sys::runtime::RuntimeDir;
 
 use super::{Hazard, unit};
-use crate::placement::Policy;
 use crate::{clock, machine};
 
 /// The options of a mount. `ostrakon mount --help` explains them.
@@ -64,7 +64,7 @@ pub(crate) struct Options {
     pub(crate) json: bool,
     pub(crate) service: Option<ServiceOptions>,
     /// With an etcd gateway, those of its settings that the hosts compare, unless they have their default.
-    pub(crate) gateway_settings: Option<crate::placement::roster::Settings>,
+    pub(crate) gateway_settings: Option<ostrakon_placement::roster::Settings>,
     /// Where that gateway accepts clients from other machines.
     pub(crate) client_addr: Option<SocketAddr>,
     /// The filesystem root through which the checks inspect this host. Tests substitute their own.

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use ostrakon_placement::GatewayReport;
+use ostrakon_placement::roster::{ClientAccess, Fingerprint, Issuer, NameKind, TlsAccess, name_covers};
 use ostrakon_sys::problem::Problem;
 use serde::{Deserialize, Serialize};
 
 use super::gateway::{Settings, TlsVersion, Url};
 use crate::machine;
-use crate::placement::GatewayReport;
-use crate::placement::roster::{ClientAccess, Fingerprint, Issuer, NameKind, TlsAccess, name_covers};
 use crate::setup::GatewayFiles;
 
 /// These bound the size of a voter's report.
@@ -253,8 +253,9 @@ fn restrictions(settings: &Settings, found: &Certificates) -> BTreeMap<String, F
 mod tests {
     use std::ffi::OsString;
 
+    use ostrakon_placement::roster::{Role, Roster, Voter};
+
     use super::*;
-    use crate::placement::roster::{Role, Roster, Voter};
 
     const TLS: &str = "--listen-client-urls=https://0.0.0.0:2379 --cert-file=c --key-file=k";
 
@@ -324,7 +325,7 @@ mod tests {
             roster.voters.insert(1, voter(1, TLS, |it| it.client_cas.clear()));
             roster.voters.insert(2, voter(2, TLS, change));
             assert!(roster.access_gap(&roster.voters[&2]).is_some());
-            crate::placement::ClusterView::new(1, Some(&roster), None)
+            ostrakon_placement::ClusterView::new(1, Some(&roster), None)
                 .successors()
                 .len()
         };

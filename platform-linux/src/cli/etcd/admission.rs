@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use ostrakon_placement::roster::Admitted;
 use ostrakon_supervisor::service::User;
 
 use super::gateway::{Settings, Url};
-use crate::placement::roster::Admitted;
 use crate::setup::GatewayClients;
 use crate::untrusted::printable;
 

@@ -4,8 +4,9 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use ostrakon_placement::roster;
+
 use super::gateway::Settings;
-use crate::placement::roster;
 
 fn compared(settings: &Settings) -> roster::Settings {
     let text = |time: Duration| -> String { humantime::format_duration(time).to_string() };

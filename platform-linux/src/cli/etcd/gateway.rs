@@ -23,8 +23,8 @@ pub use super::copied::Copied;
 pub use super::url::{Scheme, Url};
 use crate::cli::{self, Cli, Command, Exit, kv};
 use crate::gateway_support::warn;
-pub use crate::placement::roster::{Fingerprint, Issuer, hand_over};
 use crate::{machine, node};
+pub use ostrakon_placement::roster::{Fingerprint, Issuer, hand_over};
 pub use ostrakon_sys::problem::Problem;
 
 /// Size limit for certificate and configuration files.

@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use ostrakon_core::Duration;
 use ostrakon_host::Orders;
 use ostrakon_offline::Volume;
+use ostrakon_placement::roster::AdminClient;
+use ostrakon_placement::{ClusterView, LeaderReply, Progress, ServiceSnapshot, StandbyCommand, Subject};
 
 use super::file::ServiceFile;
 use super::health::Health;
@@ -18,8 +20,6 @@ use crate::cli::status::corruption::DiskState;
 use crate::cli::target::Configured;
 use crate::disk::Access;
 use crate::node;
-use crate::placement::roster::AdminClient;
-use crate::placement::{ClusterView, LeaderReply, Progress, ServiceSnapshot, StandbyCommand, Subject};
 
 /// How long a command waits for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);

@@ -7,15 +7,15 @@
 use std::path::PathBuf;
 
 use ostrakon_core::Duration;
+use ostrakon_placement::roster::{ARRIVAL_TIME, AdminClient, MoveError, UncleanStop};
+use ostrakon_placement::{
+    Activity, Bulletin, Directives, HostReport, Message, MountId, Obstacle, Progress, Saving,
+};
 
 use super::args::parse_node;
 use super::cluster::Cluster;
 use super::{replicas, standby};
 use crate::cli::{Exit, show};
-use crate::placement::roster::{ARRIVAL_TIME, AdminClient, MoveError, UncleanStop};
-use crate::placement::{
-    Activity, Bulletin, Directives, HostReport, Message, MountId, Obstacle, Progress, Saving,
-};
 use crate::untrusted::printable;
 
 /// The commands that change where and whether a service runs.

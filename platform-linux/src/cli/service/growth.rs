@@ -19,16 +19,16 @@ use ostrakon_core::format::ClientRecord;
 use ostrakon_offline::format::StoreOptions;
 use ostrakon_offline::store::growth::GROWTH_STEP_BLOCKS;
 use ostrakon_offline::{Table, Volume};
+use ostrakon_placement::Subject;
+use ostrakon_placement::roster::{
+    AdminClient, GrowthCommand, GrowthGoal, GrowthResponse, GrowthStep, Role, Roster, Voter,
+};
 
 use super::cluster::Cluster;
 use super::replicas;
 use crate::cli::Exit;
 use crate::disk::{Access, DeviceFile};
 use crate::entropy;
-use crate::placement::Subject;
-use crate::placement::roster::{
-    AdminClient, GrowthCommand, GrowthGoal, GrowthResponse, GrowthStep, Role, Roster, Voter,
-};
 use crate::stderr_log::log_error;
 use crate::untrusted::printable;
 

@@ -3,12 +3,12 @@
 
 use humantime::format_duration;
 use ostrakon_fence::coverage::Silencing;
+use ostrakon_placement::Policy;
 use ostrakon_supervisor::service::{Health, Launch, Ready};
 use ostrakon_supervisor::{OnExit, ProcessSettings, ProgramOptions};
 use ostrakon_sys::leftovers::Disks;
 
 use crate::clock;
-use crate::placement::Policy;
 use crate::untrusted::{printable_lines, shell_line};
 
 pub(in crate::cli) fn describe(

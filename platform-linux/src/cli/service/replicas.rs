@@ -3,9 +3,9 @@
 
 use ostrakon_core::Duration;
 use ostrakon_host::{Copies, Part};
+use ostrakon_placement::roster::{ARRIVAL_TIME, Roster, Voter};
 
 use crate::cli::service::cluster::Cluster;
-use crate::placement::roster::{ARRIVAL_TIME, Roster, Voter};
 
 /// A leader pauses for up to 16 s before it retries a resync.
 const RESYNC_START_TIME: Duration = Duration::from_secs(20);

@@ -3,14 +3,14 @@
 //! leader, and waits for the confirmation in the service status (the *bulletin*).
 
 use ostrakon_core::Duration;
+use ostrakon_placement::roster::ARRIVAL_TIME;
+use ostrakon_placement::{ClusterView, MountId, Progress, StandbyCommand, StateDir};
 
 use super::cluster::Cluster;
 use super::commands::find_host;
 use crate::cli::{Exit, show};
 use crate::disk::Access;
 use crate::entropy;
-use crate::placement::roster::ARRIVAL_TIME;
-use crate::placement::{ClusterView, MountId, Progress, StandbyCommand, StateDir};
 use crate::untrusted::printable;
 
 /// Fails if `node` runs the service, and has reported that a stop would end in its fence. Without a reply from

@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use ostrakon_placement::ClusterView;
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
@@ -11,7 +12,6 @@ use super::file::CONFIG_DIR;
 use super::health::{Verdict, service_document};
 use super::unit_file::UnitFile;
 use crate::cli::{Exit, show};
-use crate::placement::ClusterView;
 use crate::untrusted::{printable, printable_json};
 
 /// How long `--require-successor` waits for hosts to finish their self-checks.

@@ -14,6 +14,7 @@ use ostrakon_host::Fill;
 use ostrakon_offline::first_layout::FenceRing;
 use ostrakon_offline::seats::Seats;
 use ostrakon_offline::{Region, StoreHead, Volume};
+use ostrakon_placement::roster::AdminClient;
 use serde_json::{Value, json};
 
 use self::corruption::DiskState;
@@ -22,7 +23,6 @@ use super::service::health::{Health, Verdict};
 use super::service::unit_file::UnitFile;
 use super::{Exit, service, show};
 use crate::disk::Access;
-use crate::placement::roster::AdminClient;
 use crate::untrusted::{printable, printable_json, printable_lines};
 
 /// Show the state of a service or volume.

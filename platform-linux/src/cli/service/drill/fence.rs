@@ -8,13 +8,13 @@ use std::time::Instant;
 use ostrakon_core::{Duration, LogEntry};
 use ostrakon_fence::{FenceConfig, FenceEffect, fence_param, host_at};
 use ostrakon_offline::{Table, Volume};
+use ostrakon_placement::{Blocker, Bulletin, ClusterView, MountId, ServiceSnapshot};
 
 use super::{Drill, RETURN_TIME, print_progress, seconds};
 use crate::cli::service::commands::find_host;
 use crate::cli::{Exit, options_of};
 use crate::disk::Access;
 use crate::entropy;
-use crate::placement::{Blocker, Bulletin, ClusterView, MountId, ServiceSnapshot};
 use crate::setup::Setup;
 use crate::untrusted::printable;
 

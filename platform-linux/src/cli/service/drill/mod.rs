@@ -11,14 +11,14 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use ostrakon_core::Duration;
+use ostrakon_placement::roster::{ARRIVAL_TIME, Switchover, UncleanStop};
+use ostrakon_placement::{Activity, ClusterView};
 
 use self::observe::{OBSERVE_TIME, require_client_access};
 use self::trial_key::TrialKey;
 use super::cluster::Cluster;
 use super::replicas::await_in_sync;
 use crate::cli::{Exit, show};
-use crate::placement::roster::{ARRIVAL_TIME, Switchover, UncleanStop};
-use crate::placement::{Activity, ClusterView};
 use crate::untrusted::printable;
 
 /// How long a host may need to report to a new leader.

@@ -2,9 +2,9 @@
 
 use ostrakon_core::Duration;
 use ostrakon_host::Part;
+use ostrakon_placement::{Activity, ClusterView, HostView, Progress};
 
 use super::Drill;
-use crate::placement::{Activity, ClusterView, HostView, Progress};
 
 /// A service counts as ready before it has opened its ports and files, unless a check says otherwise.
 pub(super) const OBSERVE_TIME: Duration = Duration::from_secs(5);

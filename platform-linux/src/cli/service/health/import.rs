@@ -5,8 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ostrakon_host::kv::{Connection, UNFINISHED_IMPORT};
-
-use crate::placement::ClusterView;
+use ostrakon_placement::ClusterView;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 

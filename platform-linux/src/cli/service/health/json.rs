@@ -1,10 +1,10 @@
 //! The output of `status --json`: one document for a service, and one for a cluster without a service.
 //! The field names are a stable interface.
 
+use ostrakon_placement::{Activity, ClusterView, Subject};
 use serde_json::{Value, json};
 
 use super::{Health, Verdict};
-use crate::placement::{Activity, ClusterView, Subject};
 
 impl Health<'_> {
     pub(in crate::cli) fn document(&self) -> Value {

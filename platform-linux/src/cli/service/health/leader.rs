@@ -9,9 +9,11 @@ use ostrakon_core::Ballot;
 use ostrakon_core::format::WriteNr;
 use ostrakon_offline::store::{Scope, Source, Survey};
 use ostrakon_offline::{Region, Volume};
+use ostrakon_placement::roster::{
+    ARRIVAL_TIME, AdminClient, NoReplyReason, answering_leader, sends_challenge,
+};
+use ostrakon_placement::{ClusterView, LeaderReply, Subject};
 
-use crate::placement::roster::{ARRIVAL_TIME, AdminClient, NoReplyReason, answering_leader, sends_challenge};
-use crate::placement::{ClusterView, LeaderReply, Subject};
 use crate::setup::network::is_cut_off_from;
 use crate::setup::recovery::{live_standalone_leader, local_replicas};
 

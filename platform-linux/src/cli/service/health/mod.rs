@@ -22,6 +22,8 @@ use std::time::Duration;
 
 use ostrakon_offline::seats::{SeatOwner, Seats};
 use ostrakon_offline::{StoreHead, Table, Volume};
+use ostrakon_placement::roster::{AdminClient, Roster, sends_challenge, serves_other_volume};
+use ostrakon_placement::{CloneRecord, ClusterView, HostView, LeaderReply, MountId, Subject};
 
 pub(super) use json::service_document;
 pub(in crate::cli) use report::Verdict;
@@ -31,8 +33,6 @@ use self::import::Import;
 use self::leader::LeaderStatus;
 use super::file::ServiceFile;
 use crate::cli::status::corruption::DiskState;
-use crate::placement::roster::{AdminClient, Roster, sends_challenge, serves_other_volume};
-use crate::placement::{CloneRecord, ClusterView, HostView, LeaderReply, MountId, Subject};
 use crate::setup::recovery::{leaderless_advice, split_brain_advice};
 
 /// Within this time, a new leader is in the superblock, and its predecessor has noticed that.

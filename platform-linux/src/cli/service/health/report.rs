@@ -8,13 +8,13 @@ use std::fmt;
 
 use ostrakon_host::{Copies, CopyStanding, Part};
 use ostrakon_offline::store::StoreError;
+use ostrakon_placement::{Activity, Blocker, ClusterView, HostView, Obstacle};
 
 use super::summary::PendingFailover;
 use super::{Health, LeaderStatus};
 use crate::cli::advice::complete_for;
 use crate::clock;
 use crate::gateway_support::format_date;
-use crate::placement::{Activity, Blocker, ClusterView, HostView, Obstacle};
 use crate::setup::GatewayClients;
 use crate::untrusted::{printable, shell_word};
 

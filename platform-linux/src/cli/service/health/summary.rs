@@ -6,11 +6,11 @@ use std::time::Duration;
 use ostrakon_core::{Instant, LogEntry};
 use ostrakon_host::last_leader;
 use ostrakon_offline::Region;
+use ostrakon_placement::roster::NoReplyReason;
+use ostrakon_placement::{Activity, Blocker, ClusterView, LeaderReply, Subject};
 use ostrakon_sys::runtime::{Found, RuntimeDir};
 
 use super::{Health, LeaderStatus};
-use crate::placement::roster::NoReplyReason;
-use crate::placement::{Activity, Blocker, ClusterView, LeaderReply, Subject};
 use crate::report::describe_boot_wait;
 use crate::untrusted::{printable, shell_word};
 use crate::{clock, entropy};

@@ -1,9 +1,9 @@
 use ostrakon_core::{Ballot, Rid, Term};
+use ostrakon_placement::roster::{Role, Voter};
+use ostrakon_placement::{Activity, ServiceSnapshot};
 
 use super::*;
 use crate::disk::Access;
-use crate::placement::roster::{Role, Voter};
-use crate::placement::{Activity, ServiceSnapshot};
 
 /// Inspects the health of leader h1, standby h2, and h3, which only votes, after a change of the leader's reply.
 fn inspect<T>(change: impl FnOnce(&mut LeaderReply), read: impl FnOnce(&Health<'_>) -> T) -> T {
