@@ -32,16 +32,11 @@ pub mod durable;
 pub mod gateway_support;
 pub mod host;
 pub mod kv;
-mod node;
 pub mod offline;
 pub mod placement;
-mod report;
-mod setup;
 mod shim;
 
 use ostrakon_linux_shim::stderr_log;
 #[doc(no_inline)]
 pub use ostrakon_linux_shim::{clock, entropy};
-#[doc(hidden)]
-pub use setup::recovery::simulated_advice;
 pub use shim::{disk, machine, net, untrusted};

@@ -6,9 +6,8 @@ use std::path::Path;
 
 use clap::ValueEnum;
 use ostrakon_core::Duration;
+use ostrakon_daemon::setup::{Hazard, Options, examine_client_disks};
 use ostrakon_sys::problem::Problem;
-
-use crate::setup::{Hazard, Options, examine_client_disks};
 
 /// A hazard is a property of the host, so its operator accepts it, and not the program.
 const ACCEPT_VARIABLE: &str = "OSTRAKON_ACCEPT_HAZARD";

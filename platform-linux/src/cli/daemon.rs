@@ -8,10 +8,10 @@ use std::fmt;
 use std::sync::LazyLock;
 
 use clap::{Arg, Args as _, Command};
+use ostrakon_daemon::setup::{Cause, Failure};
 
 use super::service::file::{self, ServiceFile};
 use super::{etcd, host_name, mount_args, run};
-use crate::setup::{Cause, Failure};
 
 static MOUNT: LazyLock<Command> = LazyLock::new(|| mount_args::Args::augment_args(Command::new("mount")));
 static RUN: LazyLock<Command> = LazyLock::new(|| run::Args::augment_args(Command::new("run")));

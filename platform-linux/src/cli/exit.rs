@@ -5,11 +5,11 @@ use std::fmt::Display;
 use std::path::Path;
 use std::process::ExitCode;
 
+use ostrakon_daemon::setup::Cause;
 use ostrakon_offline::change::ChangeError;
 use ostrakon_offline::store::StoreError;
 use ostrakon_offline::{OfflineError, writes};
 
-use crate::setup::Cause;
 use crate::stderr_log::log_error;
 use crate::untrusted::shell_word;
 
@@ -28,7 +28,7 @@ pub enum Exit {
     /// There is no volume, or it cannot be read.
     NoVolume = 4,
     /// The node did not leave the cluster cleanly.
-    NotClean = crate::node::NOT_CLEAN,
+    NotClean = ostrakon_daemon::node::NOT_CLEAN,
     /// The service is not running, or is unhealthy.
     Down = 6,
     /// No key was found, a condition does not hold, or another client has the lock.

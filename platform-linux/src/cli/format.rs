@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use ostrakon_core::bounds::{BLOCK_BYTES, CLIENTS_DEFAULT, CLIENTS_LIMIT, VOTERS_MAX};
 use ostrakon_core::format::VolumeFormat;
 use ostrakon_core::store::{LARGE_REQUEST_BYTES_LIMIT, Layout, REQUEST_BYTES_LIMIT};
+use ostrakon_daemon::setup::{Hazard, require_private_owner};
 use ostrakon_offline::format::{Exposed, FormatError, FormatOptions, Leaders, StoreOptions, format_within};
 use ostrakon_offline::store::declaration;
 
 use super::Exit;
 use super::show::print_text;
 use super::size::parse_size;
-use crate::setup::{Hazard, require_private_owner};
 use crate::untrusted::printable_lines;
 pub(super) use ostrakon_offline::format::describe;
 

@@ -12,10 +12,10 @@ use std::ffi::OsString;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 
+use ostrakon_daemon::setup::{Cause, Failure};
 use ostrakon_sys::problem::Problem;
 
 use crate::machine;
-use crate::setup::{Cause, Failure};
 use crate::stderr_log::log_error;
 
 const OPTIONS: [&str; 2] = ["--server-addr", "--copy-addr"];

@@ -6,6 +6,8 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use ostrakon_daemon::setup::recovery::leaderless_advice;
+use ostrakon_daemon::setup::{Hazard, require_private_owner};
 use ostrakon_offline::exclusive::write_durably;
 use ostrakon_offline::format::Leaders;
 use ostrakon_offline::mirror::{
@@ -20,8 +22,6 @@ use super::format::{self, StoreArgs, describe};
 use super::kv::print_damage;
 use super::show::print_text;
 use super::size::parse_size;
-use crate::setup::recovery::leaderless_advice;
-use crate::setup::{Hazard, require_private_owner};
 use crate::stderr_log::log_error;
 use crate::untrusted::{printable, printable_lines, shell_word};
 

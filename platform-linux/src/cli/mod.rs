@@ -48,6 +48,8 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use ostrakon_daemon::node::OwnApplication;
+use ostrakon_daemon::setup::{Cause, Failure};
 use ostrakon_fence::{FenceAgent, coverage};
 use ostrakon_host::application::report_before_refusal;
 use ostrakon_sys::kernel;
@@ -55,8 +57,6 @@ use ostrakon_sys::kernel;
 use rustix::process::DumpableBehavior;
 
 use crate::net::reporter;
-use crate::node::OwnApplication;
-use crate::setup::{Cause, Failure};
 use daemon::Daemon;
 use service::file::ServiceFile;
 use target::{Configured, advice};
@@ -155,7 +155,7 @@ pub fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     hung_devices::limit_waits(&arguments);
     let code = dispatch(arguments).unwrap_or_else(ExitCode::from);
-    crate::node::explain_blocked_exit();
+    ostrakon_daemon::node::explain_blocked_exit();
     code
 }
 
@@ -274,7 +274,7 @@ fn parse_and_mount(line: Vec<OsString>, application: OwnApplication) -> Result<E
 }
 
 /// The options of `ostrakon mount` without any flag.
-fn default_options() -> crate::setup::Options {
+fn default_options() -> ostrakon_daemon::setup::Options {
     let syntax = <mount_args::Args as clap::Args>::augment_args(clap::Command::new("mount"));
     let matches = syntax.try_get_matches_from(["mount", "DEVICE"]);
     let args = matches.and_then(|matches| mount_args::Args::from_arg_matches(&matches));
@@ -321,7 +321,7 @@ fn expand(mut arguments: Vec<OsString>) -> Result<(Vec<OsString>, ServiceFile), 
 }
 
 /// Loads a service's configuration, and returns the options that `ostrakon run` would use.
-fn options_of(service: &std::ffi::OsStr) -> Result<crate::setup::Options, Exit> {
+fn options_of(service: &std::ffi::OsStr) -> Result<ostrakon_daemon::setup::Options, Exit> {
     let expanded = expand(vec!["ostrakon".into(), "run".into(), service.into()]);
     let (arguments, file) = expanded.map_err(|failure| check::refuse(&failure))?;
     match Cli::try_parse_from(arguments).map(|cli| cli.command) {

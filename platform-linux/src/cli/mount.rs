@@ -3,12 +3,12 @@
 
 use std::process::ExitCode;
 
+use ostrakon_daemon::node::{self, Outcome, OwnApplication};
+use ostrakon_daemon::setup::{Failure, Options};
 use ostrakon_host::application::report_before_refusal;
 
 use super::Exit;
 use super::service::file::ServiceFile;
-use crate::node::{self, Outcome, OwnApplication};
-use crate::setup::{Failure, Options};
 
 pub(super) fn run(options: Options, file: &ServiceFile) -> ExitCode {
     run_with(options, file, None)

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use clap::builder::{ArgPredicate, BoolishValueParser};
 use ostrakon_core::store::SeatNumber;
 use ostrakon_core::{Duration, FenceParam};
+use ostrakon_daemon::setup::{Fence, Hazard, IO_TIMEOUT_DEFAULT, Options, TestDeviceOptions};
 use ostrakon_fence::{FenceAgent, Volatile, fence_param};
 use ostrakon_mirror::UndoPolicy;
 use ostrakon_sys::root::Root;
@@ -14,7 +15,6 @@ use ostrakon_sys::root::Root;
 use crate::cli::help;
 use crate::cli::seat::parse_seat;
 use crate::cli::size::parse_size;
-use crate::setup::{Fence, Hazard, IO_TIMEOUT_DEFAULT, Options, TestDeviceOptions};
 
 /// Run a node: join a volume's cluster until stopped.
 ///

@@ -2,10 +2,10 @@
 
 use clap::Parser;
 use ostrakon_core::bounds::DEAD_AFTER_MIN;
+use ostrakon_daemon::setup::Setup;
 
 use super::*;
 use crate::entropy::rid;
-use crate::setup::Setup;
 
 #[derive(Parser)]
 struct Bench {

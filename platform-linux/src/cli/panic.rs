@@ -4,7 +4,8 @@
 //! keys. A dead process, in contrast, triggers a failover. The exception is an application's `apply`: its
 //! client would send the same request to each successor.
 
-use crate::node::applying_for;
+use ostrakon_daemon::node::applying_for;
+
 use crate::stderr_log::{abort, log_error};
 use crate::untrusted::printable;
 

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use ostrakon_daemon::setup::protect_images;
 use ostrakon_host::kv::TOKENS_SLOT;
 use ostrakon_offline::change::ChangeError;
 use ostrakon_offline::exclusive::write_durably;
@@ -14,7 +15,6 @@ use super::exit::store_refusal;
 use super::seat::Stopped;
 use super::show::print_line;
 use super::target::{Target, refuse_replicated};
-use crate::setup::protect_images;
 
 /// Replace the cluster key, and revoke all etcd auth tokens.
 ///

@@ -4,10 +4,11 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use ostrakon_daemon::setup::Options;
+
 use super::service::file::ServiceFile;
 use super::{Exit, mount, mount_args, service};
 use crate::cli::help;
-use crate::setup::Options;
 
 /// Run a service on exactly one host, with automatic failover.
 ///

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ostrakon_core::store::{SeatHolder, SeatNumber};
+use ostrakon_daemon::setup::{hold_port, late_write_time};
 use ostrakon_offline::exclusive::write_durably;
 use ostrakon_offline::seats::{SeatOwner, Seats};
 use ostrakon_offline::store::rewrite::Voters;
@@ -22,7 +23,6 @@ use super::mount_args::{milliseconds, parse_server_addr};
 use super::show::print_line;
 use crate::disk::{Access, Hold};
 use crate::machine;
-use crate::setup::{hold_port, late_write_time};
 
 /// Timeout of the connection that tests whether the leader is alive.
 const CONNECT_TIME: Duration = Duration::from_secs(1);

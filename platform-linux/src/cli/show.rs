@@ -7,12 +7,12 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::{ClientRecord, Mark, QuorumHead, VoteKind};
 use ostrakon_core::store::{Layout, RootSummary, SeatNumber};
 use ostrakon_core::{Copies, FenceParam, LogEntry, SuperBlock};
+use ostrakon_daemon::report::ballot;
 use ostrakon_fence::published;
 use ostrakon_offline::first_layout::FenceRecord;
 use ostrakon_offline::seats::SeatOwner;
 use serde_json::{Value, json};
 
-use crate::report::ballot;
 use crate::untrusted::{printable, printable_lines};
 
 /// A position in the election order: a term, and a node's random ID (rid).

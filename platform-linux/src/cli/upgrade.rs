@@ -6,6 +6,7 @@ use std::path::Path;
 use ostrakon_core::Geometry;
 use ostrakon_core::format::VolumeFormat;
 use ostrakon_core::store::Layout;
+use ostrakon_daemon::setup::late_write_time;
 use ostrakon_offline::change::ChangeError;
 use ostrakon_offline::exclusive::write_durably;
 use ostrakon_offline::format::{Leaders, may_have_firmware_leader};
@@ -22,7 +23,6 @@ use super::seat::Stopped;
 use super::show::print_text;
 use super::target::{Target, refuse_replicated};
 use crate::disk::Access;
-use crate::setup::late_write_time;
 use crate::stderr_log::log_error;
 
 /// Convert a volume to the current on-disk format.

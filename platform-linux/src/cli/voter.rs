@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use ostrakon_core::durable::{Application, Spec};
+use ostrakon_daemon::node::OwnApplication;
 use ostrakon_host::application::shutdown;
 use ostrakon_sys::kernel;
 
 use super::{Exit, forbid_core_dumps, mount_voter, panic};
-use crate::node::OwnApplication;
 
 /// Runs a voter that serves `application` while it leads, until a signal stops it.
 ///

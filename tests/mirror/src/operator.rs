@@ -4,7 +4,7 @@
 //! operator follows the real advice of `ostrakon status`, which must lead to a healthy pair.
 
 use ostrakon_core::store::SeatNumber;
-use ostrakon_linux::simulated_advice;
+use ostrakon_daemon::setup::recovery::simulated_advice;
 use ostrakon_mirror::blocks::WitnessView;
 use ostrakon_mirror::{Device, Obstacle};
 use ostrakon_offline::in_process::{self, Failure, Promoted, WriteLimit};

@@ -8,6 +8,10 @@ mod tests;
 
 use std::ffi::OsString;
 
+use ostrakon_daemon::setup::{
+    Cause, Failure, FileUsage, Finding, Findings, GatewaySetup, Level, NeededFile, Options, OwnUnit, Setup,
+    Topic, left_to_operator,
+};
 use serde_json::{Value, json};
 
 use self::subject::{Subject, split_program};
@@ -15,10 +19,6 @@ use super::daemon::Daemon;
 use super::service::file::ServiceFile;
 use super::service::plan;
 use super::{Command, Exit, advice, etcd, show};
-use crate::setup::{
-    Cause, Failure, FileUsage, Finding, Findings, GatewaySetup, Level, NeededFile, Options, OwnUnit, Setup,
-    Topic, left_to_operator,
-};
 use crate::untrusted::{printable, printable_json, printable_message};
 
 /// `typed` holds the arguments after `ostrakon check`.

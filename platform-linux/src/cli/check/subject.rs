@@ -9,6 +9,7 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use ostrakon_daemon::setup::{Cause, Failure, OwnUnit, UnitProblem};
 use ostrakon_sys::problem::Problem;
 use ostrakon_sys::root::Root;
 
@@ -17,7 +18,6 @@ use crate::cli::etcd;
 use crate::cli::service::environment_file::{EnvironmentFile, SkippedLine};
 use crate::cli::service::file::{self, CONFIG_DIR, ServiceFile};
 use crate::cli::service::unit_file::{ARGUMENTS, UnitFile};
-use crate::setup::{Cause, Failure, OwnUnit, UnitProblem};
 
 /// `systemctl enable` links the packaged units here.
 const ENABLED_UNITS: &str = "/etc/systemd/system/multi-user.target.wants";

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use ostrakon_daemon::setup::GatewayFiles;
 use ostrakon_placement::GatewayReport;
 use ostrakon_placement::roster::{ClientAccess, Fingerprint, Issuer, NameKind, TlsAccess, name_covers};
 use ostrakon_sys::problem::Problem;
@@ -10,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use super::gateway::{Settings, TlsVersion, Url};
 use crate::machine;
-use crate::setup::GatewayFiles;
 
 /// These bound the size of a voter's report.
 const NAME_BYTES_MAX: usize = 240;

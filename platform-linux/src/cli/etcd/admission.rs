@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use ostrakon_daemon::setup::GatewayClients;
 use ostrakon_placement::roster::Admitted;
 use ostrakon_supervisor::service::User;
 
 use super::gateway::{Settings, Url};
-use crate::setup::GatewayClients;
 use crate::untrusted::printable;
 
 /// Whom a client URL serves while authentication is off.

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use clap::FromArgMatches;
 use ostrakon_core::store::{Layout, SeatNumber};
+use ostrakon_daemon::node;
 use ostrakon_offline::mirror::select_temp_dir;
 use ostrakon_sys::text_file;
 
@@ -23,7 +24,7 @@ pub use super::copied::Copied;
 pub use super::url::{Scheme, Url};
 use crate::cli::{self, Cli, Command, Exit, kv};
 use crate::gateway_support::warn;
-use crate::{machine, node};
+use crate::machine;
 pub use ostrakon_placement::roster::{Fingerprint, Issuer, hand_over};
 pub use ostrakon_sys::problem::Problem;
 

@@ -25,6 +25,8 @@ use std::process::{Command, ExitCode, Stdio};
 
 pub(super) use args::{Args, Source, explain};
 use clap::{Args as _, FromArgMatches};
+use ostrakon_daemon::node::{self, GatewayProcess, GatewayStartError};
+use ostrakon_daemon::setup::{Failure, GatewayFiles, Options, Setup};
 use ostrakon_sys::child::describe;
 use ostrakon_sys::problem::Problem;
 pub(super) use sources::{
@@ -35,8 +37,6 @@ use super::service::file::ServiceFile;
 use super::{Exit, mount, usage_error};
 use crate::disk::Access;
 use crate::gateway_support;
-use crate::node::{self, GatewayProcess, GatewayStartError};
-use crate::setup::{Failure, GatewayFiles, Options, Setup};
 
 const GATEWAY_PROGRAM: &str = "ostrakon-etcd";
 

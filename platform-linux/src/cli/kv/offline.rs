@@ -1,6 +1,7 @@
 //! The `--offline` option of `kv get`, `usage`, `export` and `import`. These commands then send their usual
 //! requests to a store that runs in this process, and uses the device directly.
 
+use ostrakon_daemon::setup::late_write_time;
 use ostrakon_host::kv::{Connection, PartialKeys, Request};
 use ostrakon_offline::exclusive::write_durably;
 use ostrakon_offline::store::rewrite::Voters;
@@ -11,7 +12,6 @@ use super::print::{Style, Summary};
 use super::session::{CommandError, Target, Volume, partial_keys_for, require_served};
 use crate::cli::mount_args::milliseconds;
 use crate::cli::{Exit, advice};
-use crate::setup::late_write_time;
 use crate::stderr_log::log_error;
 
 // The option of the commands that only read.

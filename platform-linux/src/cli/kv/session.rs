@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ostrakon_core::SuperBlock;
 use ostrakon_core::store::{LARGE_REQUEST_BYTES_LIMIT, Layout};
+use ostrakon_daemon::node;
 use ostrakon_host::kv::{Connection, Control, Error, Failure, Keys, Op, PartialKeys, Request};
 use ostrakon_offline::StoreHead;
 use ostrakon_offline::store::StoreError;
@@ -22,7 +23,6 @@ use crate::cli::Exit;
 use crate::cli::exit::of_store_error;
 use crate::cli::mount_args::milliseconds;
 use crate::disk::Access;
-use crate::node;
 
 // The arguments of the commands that connect to a leader. A doc comment would replace their help text.
 #[derive(clap::Args, Debug)]

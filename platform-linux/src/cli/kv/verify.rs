@@ -4,6 +4,7 @@
 
 use std::path::PathBuf;
 
+use ostrakon_daemon::setup::late_write_time;
 use ostrakon_host::kv::UNFINISHED_IMPORT;
 use ostrakon_mirror::rules::Standing;
 use ostrakon_offline::Volume;
@@ -25,7 +26,6 @@ use crate::cli::seat::Stopped;
 use crate::cli::show::print_text;
 use crate::cli::{Exit, advice};
 use crate::disk::Access;
-use crate::setup::late_write_time;
 use crate::untrusted::printable_json;
 
 // The arguments of the commands that need no leader.

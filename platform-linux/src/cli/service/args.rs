@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use clap::builder::{PossibleValue, TypedValueParser};
+use ostrakon_daemon::setup::ServiceOptions;
 use ostrakon_placement::Policy;
 use ostrakon_supervisor::service::{Address, Filesystem, Health, Launch, Ocf, Ready, Service, Timeouts};
 use ostrakon_supervisor::{AnySignal, OnExit, ProcessSettings, StopSignal};
@@ -14,7 +15,6 @@ use super::file::ServiceFile;
 use crate::cli::help;
 use crate::cli::mount_args::milliseconds;
 use crate::machine::{self, NAME_BYTES_MAX};
-use crate::setup::ServiceOptions;
 
 /// The default of --stop-timeout-ms in a planned stop. It equals systemd's.
 const STOP_TIME: Duration = Duration::from_secs(90);

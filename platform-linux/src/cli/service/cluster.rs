@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
 use ostrakon_core::Duration;
+use ostrakon_daemon::node;
 use ostrakon_host::Orders;
 use ostrakon_offline::Volume;
 use ostrakon_placement::roster::AdminClient;
@@ -19,7 +20,6 @@ use crate::cli::Exit;
 use crate::cli::status::corruption::DiskState;
 use crate::cli::target::Configured;
 use crate::disk::Access;
-use crate::node;
 
 /// How long a command waits for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);

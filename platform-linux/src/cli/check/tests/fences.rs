@@ -1,10 +1,10 @@
 //! Agents, their map, and the watchdog.
 
 use ostrakon_core::FenceParam;
+use ostrakon_daemon::setup::Topic;
 use ostrakon_fence::host_at;
 
 use super::*;
-use crate::setup::Topic;
 
 const MAPPED: &str = "--fence agent:@/sbin/fence_mock --fence-map @/map";
 const GOOD_MAP: &str = r#"map "$OWN plug=0a\n192.0.2.2 plug=0b\n192.0.2.3 plug=0c""#;

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use ostrakon_core::{Duration, VolumeId};
+use ostrakon_daemon::report::Narrator;
 use ostrakon_host::HostEvent;
 use ostrakon_offline::mirror::{CreateOptions, create};
 use ostrakon_sys::runtime::RuntimeDir;
 
 use super::*;
-use crate::report::Narrator;
 
 const VIRTUAL_MACHINE: &str = "put proc/cpuinfo 'flags : hypervisor'";
 
@@ -241,7 +241,8 @@ fn seats_and_offline_commands_wait_as_long_as_a_fenced_voter() {
     }
 
     let root = Root::at(&host.path(""));
-    let wait = |device, chosen_ms| crate::setup::late_write_time(&root, &host.path(device), chosen_ms);
+    let wait =
+        |device, chosen_ms| ostrakon_daemon::setup::late_write_time(&root, &host.path(device), chosen_ms);
     assert_eq!(wait("dev/sda", None).as_secs(), 47);
     assert_eq!(wait("dev/sda", Some(1000)).as_secs(), 1);
     assert_eq!(wait("dev/sdb", None).as_secs(), 4);
@@ -364,8 +365,9 @@ fn image_on_smb_is_refused() {
 fn fenced_client_checks_its_data_disks() {
     let host = Host::new();
     host.sh(NVME);
-    let examine =
-        |line| crate::setup::examine_client_disks(host.options(line)).map_err(|found| found.message());
+    let examine = |line| {
+        ostrakon_daemon::setup::examine_client_disks(host.options(line)).map_err(|found| found.message())
+    };
     assert_eq!(examine("--disk @/dev/sdb"), Ok(Duration::ZERO));
     assert_eq!(examine("--disk @/dev/nvme0n1"), Ok(Duration::from_secs(47)));
     assert_eq!(

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use clap::Parser;
+use ostrakon_daemon::setup::Options;
 use ostrakon_offline::Volume;
 use ostrakon_offline::format::{FormatOptions, format_with};
 use ostrakon_sys::root::Root;
@@ -18,7 +19,6 @@ use ostrakon_sys::runtime::MountLock;
 use super::*;
 use crate::cli::run;
 use crate::disk::Access;
-use crate::setup::Options;
 
 /// A voter with a service and a data disk. `@` stands for the directory.
 const HOOKS: &str = "--fence script:true --disk @/dev/sdb --on-elected true --on-deposed true";

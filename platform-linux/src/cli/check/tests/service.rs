@@ -220,7 +220,7 @@ fn rejects_missing_namespace_support_when_required() {
     let host = Host::new();
     let is_refused = |line, granted| {
         let mut findings = Findings::default();
-        crate::setup::report_namespaces(&host.options(line), &Ok(granted), &mut findings);
+        ostrakon_daemon::setup::report_namespaces(&host.options(line), &Ok(granted), &mut findings);
         findings.accept().is_err()
     };
     for line in [
@@ -233,7 +233,7 @@ fn rejects_missing_namespace_support_when_required() {
     assert!(!is_refused(SERVICE, false));
     let mut findings = Findings::default();
     let failure = Err(std::io::ErrorKind::OutOfMemory.into());
-    crate::setup::report_namespaces(&host.options(SERVICE), &failure, &mut findings);
+    ostrakon_daemon::setup::report_namespaces(&host.options(SERVICE), &failure, &mut findings);
     assert!(
         findings
             .accept()

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use ostrakon_core::{Duration, LogEntry};
+use ostrakon_daemon::setup::Setup;
 use ostrakon_fence::{FenceConfig, FenceEffect, fence_param, host_at};
 use ostrakon_offline::{Table, Volume};
 use ostrakon_placement::{Blocker, Bulletin, ClusterView, MountId, ServiceSnapshot};
@@ -15,7 +16,6 @@ use crate::cli::service::commands::find_host;
 use crate::cli::{Exit, options_of};
 use crate::disk::Access;
 use crate::entropy;
-use crate::setup::Setup;
 use crate::untrusted::printable;
 
 /// The leader drops an unresponsive host from the bulletin within this time.

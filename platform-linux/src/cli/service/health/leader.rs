@@ -7,15 +7,14 @@ use std::time::{Duration, Instant};
 
 use ostrakon_core::Ballot;
 use ostrakon_core::format::WriteNr;
+use ostrakon_daemon::setup::network::is_cut_off_from;
+use ostrakon_daemon::setup::recovery::{live_standalone_leader, local_replicas};
 use ostrakon_offline::store::{Scope, Source, Survey};
 use ostrakon_offline::{Region, Volume};
 use ostrakon_placement::roster::{
     ARRIVAL_TIME, AdminClient, NoReplyReason, answering_leader, sends_challenge,
 };
 use ostrakon_placement::{ClusterView, LeaderReply, Subject};
-
-use crate::setup::network::is_cut_off_from;
-use crate::setup::recovery::{live_standalone_leader, local_replicas};
 
 /// How long the store's log is watched for new writes.
 const WATCH_TIME: Duration = Duration::from_secs(1);

@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use ostrakon_daemon::setup::recovery::{leaderless_advice, split_brain_advice};
 use ostrakon_offline::seats::{SeatOwner, Seats};
 use ostrakon_offline::{StoreHead, Table, Volume};
 use ostrakon_placement::roster::{AdminClient, Roster, sends_challenge, serves_other_volume};
@@ -33,7 +34,6 @@ use self::import::Import;
 use self::leader::LeaderStatus;
 use super::file::ServiceFile;
 use crate::cli::status::corruption::DiskState;
-use crate::setup::recovery::{leaderless_advice, split_brain_advice};
 
 /// Within this time, a new leader is in the superblock, and its predecessor has noticed that.
 const HANDOVER_TIME: Duration = Duration::from_secs(1);

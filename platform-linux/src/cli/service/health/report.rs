@@ -6,6 +6,7 @@
 
 use std::fmt;
 
+use ostrakon_daemon::setup::GatewayClients;
 use ostrakon_host::{Copies, CopyStanding, Part};
 use ostrakon_offline::store::StoreError;
 use ostrakon_placement::{Activity, Blocker, ClusterView, HostView, Obstacle};
@@ -15,7 +16,6 @@ use super::{Health, LeaderStatus};
 use crate::cli::advice::complete_for;
 use crate::clock;
 use crate::gateway_support::format_date;
-use crate::setup::GatewayClients;
 use crate::untrusted::{printable, shell_word};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use ostrakon_core::{Instant, LogEntry};
+use ostrakon_daemon::report::describe_boot_wait;
 use ostrakon_host::last_leader;
 use ostrakon_offline::Region;
 use ostrakon_placement::roster::NoReplyReason;
@@ -11,7 +12,6 @@ use ostrakon_placement::{Activity, Blocker, ClusterView, LeaderReply, Subject};
 use ostrakon_sys::runtime::{Found, RuntimeDir};
 
 use super::{Health, LeaderStatus};
-use crate::report::describe_boot_wait;
 use crate::untrusted::{printable, shell_word};
 use crate::{clock, entropy};
 
