@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use ostrakon_linux::gateway_support::warn;
+use ostrakon_cli::front::warn;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 

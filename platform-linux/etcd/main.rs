@@ -39,8 +39,8 @@ mod wire;
 
 use std::process::ExitCode;
 
-use ostrakon_linux::cli::Exit;
-use ostrakon_linux::cli::front::{self, Job};
+use ostrakon_cli::Exit;
+use ostrakon_cli::front::{self, Job};
 
 fn main() -> ExitCode {
     let job = match front::begin() {

@@ -15,8 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select_all;
-use ostrakon_linux::cli::front::{Audience, Settings, Target, Url, ignores_hangups};
-use ostrakon_linux::gateway_support::{REQUEST_BYTES_MAX, log};
+use ostrakon_cli::front::{Audience, REQUEST_BYTES_MAX, Settings, Target, Url, ignores_hangups, log};
 use ostrakon_offline::store::limit::Limit;
 use ostrakon_placement::Heartbeat;
 use tokio::net::UnixStream;

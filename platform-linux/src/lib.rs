@@ -18,25 +18,18 @@
 //! [`disk`], [`net`], [`clock`], [`entropy`], [`machine`] and [`untrusted`] are re-exported from the shim,
 //! which gives core its I/O.
 //!
-//! # Hidden items
-//!
-//! Items hidden from this documentation exist for the programs `ostrakon` and `ostrakon-etcd` and their tests,
-//! and may change in any release. `ARCHITECTURE.md` in the repository maps the private modules.
+//! This crate only selects from the crates in `platform-linux/programs`, which `ARCHITECTURE.md` in the repository
+//! maps. What it does not show here may change in any release.
 
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
-pub mod cli;
 pub mod durable;
-#[doc(hidden)]
-pub mod gateway_support;
 pub mod host;
 pub mod kv;
 pub mod offline;
 pub mod placement;
 mod shim;
 
-use ostrakon_linux_shim::stderr_log;
 #[doc(no_inline)]
 pub use ostrakon_linux_shim::{clock, entropy};
 pub use shim::{disk, machine, net, untrusted};

@@ -1,9 +1,9 @@
-//! Entry point of the `ostrakon` command. The implementation is in the library's `cli` module.
+//! Entry point of the `ostrakon` command. The implementation is in `ostrakon-cli`.
 
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    ostrakon_linux::cli::main()
+    ostrakon_cli::main()
 }

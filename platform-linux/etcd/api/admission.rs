@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
-use ostrakon_linux::cli::front::{Audience, Problem};
+use ostrakon_cli::front::{Audience, Problem};
 use ostrakon_sys::local_users::{user_name, user_of_client};
 use tokio::net::TcpStream;
 

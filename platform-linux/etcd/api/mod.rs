@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use access::Credentials;
 use admission::Admission;
-use ostrakon_linux::cli::front::{Settings, Target};
+use ostrakon_cli::front::{Settings, Target};
 use registry::{Registry, RegistryCache};
 
 use crate::auth::token::TokenUses;

@@ -5,9 +5,8 @@ mod schedule;
 use std::sync::Arc;
 use std::time::Instant;
 
+use ostrakon_cli::front::{Retention, log};
 use ostrakon_host::kv::{Control, Usage};
-use ostrakon_linux::cli::front::Retention;
-use ostrakon_linux::gateway_support::log;
 use schedule::{Sample, Schedule};
 
 use crate::error::{Error, Result};

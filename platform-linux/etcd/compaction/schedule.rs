@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use ostrakon_linux::cli::front::Retention;
+use ostrakon_cli::front::Retention;
 
 const PERIODIC_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 const REVISION_INTERVAL: Duration = Duration::from_secs(300);

@@ -11,7 +11,7 @@ use http_body_util::{Full, StreamBody};
 use hyper::HeaderMap;
 use hyper::body::Frame;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
-use ostrakon_linux::gateway_support::REQUEST_BYTES_MAX;
+use ostrakon_cli::front::REQUEST_BYTES_MAX;
 use ostrakon_offline::store::limit::Limit;
 use tonic::codec::{BufferSettings, CompressionEncoding, DecodeBuf, Decoder};
 use tonic::{Code, Status, Streaming};

@@ -29,7 +29,7 @@ pub(crate) use connection::Transport;
 use futures_util::future::BoxFuture;
 pub(crate) use grpc::Undecoded;
 use hyper::{Method, StatusCode};
-use ostrakon_linux::gateway_support::log;
+use ostrakon_cli::front::log;
 pub(crate) use port::Port;
 use tokio::sync::Semaphore;
 

@@ -4,10 +4,10 @@
 use std::fmt::Display;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use ostrakon_cli::front::{log, warn};
 use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_host::kv::{StoreStatus, Usage};
-use ostrakon_linux::gateway_support::{log, warn};
 
 use crate::proto::AlarmType;
 

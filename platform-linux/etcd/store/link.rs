@@ -11,11 +11,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use ostrakon_cli::front::{log, warn};
 use ostrakon_core::Ballot;
 use ostrakon_core::store::{KEY_BYTES_MAX, Layout};
 use ostrakon_host::kv::{self, Connection};
 use ostrakon_linux::disk::Access;
-use ostrakon_linux::gateway_support::{log, warn};
 use ostrakon_offline::{StoreHead, Volume};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;

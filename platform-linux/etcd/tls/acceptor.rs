@@ -6,8 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use ostrakon_linux::cli::front::{Certificates, Settings, TlsVersion, fingerprint};
-use ostrakon_linux::gateway_support::{log, warn};
+use ostrakon_cli::front::{Certificates, Problem, Settings, TlsVersion, fingerprint, log, warn};
 use ostrakon_linux::untrusted::printable;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
@@ -25,7 +24,6 @@ use super::clients::{ClientCertificate, Revoked, Verifier};
 use super::validity::TlsContent;
 use super::{HTTP2, TlsFile, ciphers, explain};
 use crate::log::RateLimitedLog;
-use ostrakon_linux::cli::front::Problem;
 
 const HTTP1: &[u8] = b"http/1.1";
 

@@ -4,13 +4,12 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use ostrakon_linux::cli::front::{decode_text, read_bytes};
+use ostrakon_cli::front::{Problem, decode_text, read_bytes};
 use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
 use super::explain;
-use ostrakon_linux::cli::front::Problem;
 
 const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";

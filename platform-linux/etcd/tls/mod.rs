@@ -16,7 +16,7 @@ use std::sync::Arc;
 pub(crate) use acceptor::Acceptor;
 pub(crate) use clients::ClientCertificate;
 use files::TlsFile;
-use ostrakon_linux::cli::front::Source;
+use ostrakon_cli::front::Source;
 use ostrakon_linux::untrusted::printable;
 pub(crate) use report::{examine, keep_reporting};
 use tokio_rustls::TlsConnector;

@@ -5,12 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ostrakon_linux::cli::front::{Certificates, Settings, report_line};
-use ostrakon_linux::gateway_support::warn;
+use ostrakon_cli::front::{Certificates, Problem, Settings, report_line, warn};
 use tokio::sync::watch;
 
 use super::Acceptor;
-use ostrakon_linux::cli::front::Problem;
 
 const INSPECT_INTERVAL: Duration = Duration::from_secs(5);
 

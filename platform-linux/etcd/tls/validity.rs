@@ -2,14 +2,12 @@
 
 use std::net::IpAddr;
 
-use ostrakon_linux::cli::front::{Certificates, Fingerprint, Issuer, fingerprint};
-use ostrakon_linux::gateway_support::format_date;
+use ostrakon_cli::front::{Certificates, Fingerprint, Issuer, Problem, fingerprint, format_date};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 
 use super::clients::parse;
-use ostrakon_linux::cli::front::Problem;
 
 const DAY_SECONDS: i64 = 86_400;
 const WARNING_SECONDS: i64 = 30 * DAY_SECONDS;

@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use ostrakon_cli::check_client_disks;
 use ostrakon_host::application;
 
 use super::{CallError, Rid, Spec};
-use crate::cli::check_client_disks;
 
 /// A client of the application, whichever host leads. Its own thread keeps it in the cluster. Dropping it
 /// leaves the cluster, and the leader then reclaims what it held. A fenced client should [`close`](Self::close)

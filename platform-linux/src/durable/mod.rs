@@ -11,6 +11,6 @@ pub use ostrakon_core::durable::{
 
 pub use self::connection::Connection;
 #[doc(inline)]
-pub use crate::cli::run_voter;
+pub use ostrakon_cli::run_voter;
 #[doc(inline)]
 pub use ostrakon_host::application::CallError;

@@ -10,8 +10,7 @@ mod record;
 
 use std::time::Duration;
 
-use ostrakon_linux::cli::front;
-use ostrakon_linux::gateway_support::{log, warn};
+use ostrakon_cli::front::{self, log, warn};
 use prost::Message;
 pub(crate) use record::Record;
 pub(super) use record::Records;

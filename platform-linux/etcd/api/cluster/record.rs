@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt;
 
 use bytes::Buf;
-use ostrakon_linux::cli::front::{Settings, Target, Url, number_of};
+use ostrakon_cli::front::{Settings, Target, Url, number_of};
 use ostrakon_linux::machine::host_id;
 use prost::Message;
 use ring::digest::{SHA256, digest};

@@ -19,8 +19,8 @@ mod stream;
 use std::sync::Once;
 use std::sync::atomic::Ordering;
 
+use ostrakon_cli::front::warn;
 use ostrakon_host::kv::{self, Control, LeaseId};
-use ostrakon_linux::gateway_support::warn;
 use prost::Message;
 
 use super::{Caller, access, lease, revision_of};

@@ -58,7 +58,7 @@ fn every_command_resolves_config_name_to_device() {
     let fixture = Fixture::empty();
     let [file, absent] = ["a.toml", "absent"].map(|name| fixture.image().with_file_name(name));
     let mut failures: Vec<String> = Vec::new();
-    for command in leaves(&ostrakon_linux::cli::command()) {
+    for command in leaves(&ostrakon_cli::command()) {
         if WITHOUT_VOLUME.contains(&&*command) {
             continue;
         }

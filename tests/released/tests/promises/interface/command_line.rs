@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use clap::Command;
+use ostrakon_cli::Exit;
 use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::promises;
-use ostrakon_linux::cli::{self, Exit};
 use ostrakon_released::Trial;
 
 use super::Facts;
@@ -16,7 +16,7 @@ const SUMMARIZED_OPTIONS: &str = "--election-timeout --heartbeat-interval --snap
     --peer-cert-file --peer-client-cert-auth --peer-key-file --peer-trusted-ca-file";
 
 pub(super) fn collect(facts: &mut Facts) {
-    let mut root = cli::command();
+    let mut root = ostrakon_cli::command();
     root.build();
     add_command(facts, "ostrakon", &root);
     for exit in [
@@ -46,7 +46,7 @@ pub(super) fn help() -> String {
         shown.fold(own, |text, inner| text + &of(inner))
     }
 
-    of(&mut cli::command()) + SUMMARIZED_OPTIONS
+    of(&mut ostrakon_cli::command()) + SUMMARIZED_OPTIONS
 }
 
 /// `ostrakon etcd` reads etcd's options before clap does. So only the program knows what it takes.

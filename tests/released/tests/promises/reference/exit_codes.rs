@@ -1,14 +1,13 @@
 //! Generates the table of common exit codes in docs/status.md, from the list at the end of `ostrakon --help`.
 
 use clap::Command;
-use ostrakon_linux::cli;
 
 use super::markdown;
 
 pub(super) fn table() -> String {
     // A line without a code continues the previous one.
     let mut rows: Vec<(u8, String)> = Vec::new();
-    for line in list_of(&cli::command()).lines().skip(1) {
+    for line in list_of(&ostrakon_cli::command()).lines().skip(1) {
         let (first_word, rest) = line.trim().split_once(' ').unwrap_or((line, ""));
         match first_word.parse() {
             Ok(code) => rows.push((code, rest.to_owned())),
@@ -37,7 +36,7 @@ fn list_of(command: &Command) -> String {
 
 #[test]
 fn the_manual_names_each_command_with_its_own_codes() {
-    let root = cli::command();
+    let root = ostrakon_cli::command();
     let common = list_of(&root);
 
     let mut special: Vec<&str> = root

@@ -1,7 +1,7 @@
 //! Generates docs/configuration-keys.md from the parser's keys, and the short help of the option that each sets.
 
 use clap::{Arg, ArgAction, Command};
-use ostrakon_linux::cli::{self, ConfigKey};
+use ostrakon_cli::ConfigKey;
 
 use super::markdown;
 
@@ -97,9 +97,9 @@ const WITHOUT_HELP: [(&str, &str, &str, &str); 8] = [
 ];
 
 pub(super) fn page() -> String {
-    let mut root = cli::command();
+    let mut root = ostrakon_cli::command();
     root.build();
-    let keys = cli::config_keys();
+    let keys = ostrakon_cli::config_keys();
 
     let mut page = INTRODUCTION.to_owned();
     for (section, title, introduction) in SECTIONS {
