@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use ostrakon_host::kv::{Control, Extension, Lease, LeaseId};
-use ostrakon_linux::entropy;
+use ostrakon_linux_shim::entropy;
 
 use super::Caller;
 use super::access::{self, AuthContext};

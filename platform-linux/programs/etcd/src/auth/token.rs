@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 use bytes::{Buf, Bytes};
-use ostrakon_linux::entropy;
+use ostrakon_linux_shim::entropy;
 use prost::Message;
 use ring::hmac;
 

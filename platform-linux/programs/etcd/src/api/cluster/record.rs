@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 
 use bytes::Buf;
 use ostrakon_cli::front::{Settings, Target, Url, number_of};
-use ostrakon_linux::machine::host_id;
+use ostrakon_linux_shim::machine::host_id;
 use prost::Message;
 use ring::digest::{SHA256, digest};
 

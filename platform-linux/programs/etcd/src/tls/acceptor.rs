@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ostrakon_cli::front::{Certificates, Problem, Settings, TlsVersion, fingerprint, log, warn};
-use ostrakon_linux::untrusted::printable;
+use ostrakon_linux_shim::untrusted::printable;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;

@@ -15,7 +15,7 @@ use ostrakon_cli::front::{log, warn};
 use ostrakon_core::Ballot;
 use ostrakon_core::store::{KEY_BYTES_MAX, Layout};
 use ostrakon_host::kv::{self, Connection};
-use ostrakon_linux::disk::Access;
+use ostrakon_linux_shim::disk::Access;
 use ostrakon_offline::{StoreHead, Volume};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;

@@ -13,7 +13,7 @@ use http_body_util::Full;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use ostrakon_cli::front::{Copied, Source, Url, warn};
-use ostrakon_linux::untrusted::printable;
+use ostrakon_linux_shim::untrusted::printable;
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tonic::{Code, Status, Streaming};

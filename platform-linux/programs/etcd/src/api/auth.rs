@@ -10,8 +10,8 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use ostrakon_cli::front::log;
-use ostrakon_linux::clock::unix_ms;
-use ostrakon_linux::untrusted::printable;
+use ostrakon_linux_shim::clock::unix_ms;
+use ostrakon_linux_shim::untrusted::printable;
 use ostrakon_offline::store::limit::Limit;
 use prost::Message;
 

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ostrakon_linux::clock::unix_ms;
+use ostrakon_linux_shim::clock::unix_ms;
 
 use super::Caller;
 use super::maintenance::HEALTH_TIMEOUT;

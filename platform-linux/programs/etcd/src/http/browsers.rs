@@ -3,7 +3,7 @@
 
 use hyper::header::{self, HeaderValue};
 use hyper::http::uri::Authority;
-use ostrakon_linux::untrusted::printable;
+use ostrakon_linux_shim::untrusted::printable;
 
 use super::body::{Request, Response};
 use crate::api::Caller;

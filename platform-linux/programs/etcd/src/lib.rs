@@ -4,6 +4,7 @@
 //! thread, and blocking work runs on a pool. It is a separate process because the leader's event loop has
 //! real-time priority and locked memory, and a large response or a panic there would get the host fenced.
 //!
+//! It gets its options from `ostrakon-cli`, and its store from the client in `ostrakon-host`.
 //! A module imports only from the rows below its own:
 //!
 //! | module | responsibility |
@@ -42,7 +43,8 @@ use std::process::ExitCode;
 use ostrakon_cli::Exit;
 use ostrakon_cli::front::{self, Job};
 
-fn main() -> ExitCode {
+/// Runs the gateway with the arguments of this process.
+pub fn main() -> ExitCode {
     let job = match front::begin() {
         Ok(job) => job,
         Err(exit) => return exit.into(),

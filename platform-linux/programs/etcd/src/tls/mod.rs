@@ -17,7 +17,7 @@ pub(crate) use acceptor::Acceptor;
 pub(crate) use clients::ClientCertificate;
 use files::TlsFile;
 use ostrakon_cli::front::Source;
-use ostrakon_linux::untrusted::printable;
+use ostrakon_linux_shim::untrusted::printable;
 pub(crate) use report::{examine, keep_reporting};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
