@@ -4,7 +4,7 @@
 //!
 //! - [`Host`] (in `driver`): the loop. It drives core's `Mount` through the `Platform` trait.
 //! - `embedded`: a plain (non-voting) client that another program's event loop drives.
-//! - `system`: the loop's I/O resources and state.
+//! - `system`, `voter_parts`: what the loop of every node has, and what only a voter's has.
 //! - `BootWait`: lets the last leader go first after a power failure.
 //! - `cpu_share`: short pauses during long work at real-time priority.
 //! - `DeviceHandle`: the mount's device, for other threads.
@@ -49,6 +49,7 @@ mod paced;
 mod rejoin;
 mod store;
 mod system;
+mod voter_parts;
 mod waits;
 mod watchdog;
 

@@ -25,7 +25,7 @@ use super::ended::ended_clients;
 use super::error::invalid;
 use super::reports::{keep_reporting, report_before_refusal};
 use super::{CallError, shutdown};
-use crate::{Host, HostOptions, Order};
+use crate::{EmbeddedClient, HostOptions, Order};
 
 /// How long a closing connection tries to unmount cleanly. Failing that, the leader evicts it later.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -179,9 +179,7 @@ impl Connection {
             backend: (),
             caller: Client::new(spec),
         };
-        let mut event_loop = Host::start(options, service)
-            .map_err(io::Error::other)?
-            .into_embedded();
+        let mut event_loop = EmbeddedClient::start(options, service).map_err(io::Error::other)?;
 
         let thread = std::thread::Builder::new()
             .name("ostrakon-client".to_owned())

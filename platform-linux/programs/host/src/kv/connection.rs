@@ -20,7 +20,7 @@ use super::dispatcher::{Call, Dispatcher, FIRST_ELECTION_TIME, PartialKeys, Time
 use super::lock::EVICTION_TIME_MIN;
 use super::mailbox::Mailbox;
 use super::{Answer, Error, PolledMount};
-use crate::{Host, HostOptions, Order, Orders};
+use crate::{EmbeddedClient, HostOptions, Order, Orders};
 
 /// How long a closing connection tries to unmount cleanly. Failing that, the leader evicts it later.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -212,8 +212,8 @@ impl Connection {
         let mut options = HostOptions::client(volume, shared.orders.clone()).map_err(Error::system)?;
         options.config.unmount_time_max = Some(UNMOUNT_TIMEOUT);
         let connection = Self::new(options.config.rid, calls, shared);
-        let host = Host::start(options, caller(partial_keys)).map_err(Error::system)?;
-        Ok((connection, PolledMount::new(host.into_embedded(), dispatcher)))
+        let event_loop = EmbeddedClient::start(options, caller(partial_keys)).map_err(Error::system)?;
+        Ok((connection, PolledMount::new(event_loop, dispatcher)))
     }
 
     pub(super) const fn new(rid: Rid, calls: Sender<Call>, shared: Arc<SharedState>) -> Self {

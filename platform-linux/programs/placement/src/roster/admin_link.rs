@@ -5,9 +5,7 @@ use std::io;
 use std::path::Path;
 
 use ostrakon_core::{Duration, Instant, Mount, NoService};
-use ostrakon_host::{
-    EmbeddedClient, HeapMemory, Host, HostEvent, HostOptions, LoopExtension, Orders, Steering,
-};
+use ostrakon_host::{EmbeddedClient, HeapMemory, HostEvent, HostOptions, LoopExtension, Orders, Steering};
 use ostrakon_linux_shim::disk::Access;
 use ostrakon_offline::Volume;
 
@@ -25,9 +23,9 @@ impl AdminLink {
         let mut options = HostOptions::client(volume, orders).map_err(|error| error.to_string())?;
         options.config.unmount_time_max = Some(LEAVE_TIME);
 
-        let host = Host::start(options, NoService).map_err(|error| error.to_string())?;
+        let event_loop = EmbeddedClient::start(options, NoService).map_err(|error| error.to_string())?;
         Ok(Self {
-            event_loop: Some(Box::new(host.into_embedded())),
+            event_loop: Some(Box::new(event_loop)),
         })
     }
 
