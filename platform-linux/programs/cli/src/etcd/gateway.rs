@@ -2,15 +2,17 @@
 //! `front`. Not for other programs.
 //!
 //! `ostrakon` passes its arguments on to that program, after expanding a configuration NAME and resolving
-//! host names, so both read the same options.
+//! host names, so both read the same options. A running voter of the previous release restarts a newly installed
+//! gateway with them. Nothing here uses the parser of any other command, so the gateway does not link those.
 
+use std::ffi::OsString;
 use std::fmt::Display;
 use std::io::Read;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::FromArgMatches;
+use clap::{Args, Command, FromArgMatches};
 use ostrakon_core::store::{Layout, SeatNumber};
 use ostrakon_daemon::node;
 use ostrakon_linux_shim::machine;
@@ -24,9 +26,8 @@ pub use super::auto_compaction::Retention;
 pub use super::copied::Copied;
 pub use super::log::{format_date, log, warn};
 pub use super::url::{Scheme, Url};
-use crate::{Cli, Command, Exit, kv};
-pub use ostrakon_placement::roster::{Fingerprint, Issuer, hand_over};
-pub use ostrakon_sys::problem::Problem;
+use crate::kv::{self, import};
+use crate::{Exit, usage_error};
 
 /// Size limit for certificate and configuration files.
 const TEXT_BYTES_MAX: u64 = 4 << 20;
@@ -76,28 +77,26 @@ pub fn begin() -> Result<Job, Exit> {
         .and_then(|text| text.parse().ok());
     std::thread::sleep(Duration::from_millis(pause_ms.ok_or_else(manual_start_error)?));
 
-    if std::env::args_os()
-        .nth(1)
-        .is_some_and(|command| command == "etcd")
-    {
-        return prepare_serve_job();
-    }
-
-    let parsed = crate::command()
-        .try_get_matches()
-        .and_then(|matches| Cli::from_arg_matches(&matches));
-    match parsed
-        .map_err(|error| Exit::Usage.because(crate::usage_error::problem(&error)))?
-        .command
-    {
-        Command::Kv(kv::Command::Import(args)) => Ok(match args.source.from_etcd.clone() {
-            Some(url) => Job::Copy(args.source, url),
-            None => Job::Load {
-                checks_hash: !args.skip_hash_check,
-            },
-        }),
+    let words: Vec<OsString> = std::env::args_os().skip(1).collect();
+    match &words[..] {
+        [command, words @ ..] if command == "etcd" => prepare_serve_job(words),
+        [kv, command, words @ ..] if kv == "kv" && command == "import" => parse_import_job(words),
         _ => Err(manual_start_error()),
     }
+}
+
+fn parse_import_job(words: &[OsString]) -> Result<Job, Exit> {
+    let args = import::Args::augment_args(Command::new("import").no_binary_name(true))
+        .try_get_matches_from(words)
+        .and_then(|matches| import::Args::from_arg_matches(&matches))
+        .map_err(|error| Exit::Usage.because(usage_error::problem(&error)))?;
+
+    Ok(match args.source.from_etcd.clone() {
+        Some(url) => Job::Copy(args.source, url),
+        None => Job::Load {
+            checks_hash: !args.skip_hash_check,
+        },
+    })
 }
 
 fn manual_start_error() -> Exit {
@@ -110,10 +109,11 @@ fn manual_start_error() -> Exit {
 /// Enough for the copies of a few requests or responses of etcd's largest size.
 const SPARE_HEAP_BYTES: i32 = 8 << 20;
 
-fn prepare_serve_job() -> Result<Job, Exit> {
+fn prepare_serve_job(words: &[OsString]) -> Result<Job, Exit> {
     let super::Parsed {
         options, settings, ..
-    } = super::parse_own().map_err(|why| Exit::Usage.because(why))?;
+    } = super::parse(words, &std::env::vars_os().collect::<Vec<_>>())
+        .map_err(|why| Exit::Usage.because(why))?;
     if std::env::var_os(super::EXAMINE_VARIABLE).is_some() {
         return Ok(Job::Examine(settings));
     }
@@ -123,10 +123,6 @@ fn prepare_serve_job() -> Result<Job, Exit> {
     // Drop the OOM protection inherited from the voter's unit: the gateway should be killed first.
     let _ = std::fs::write("/proc/self/oom_score_adj", "0");
 
-    crate::advice::set_subject(crate::advice::Subject::Device(
-        options.device.clone(),
-        options.replica.clone(),
-    ));
     let (state, layout) = kv::read_store_layout(&options.device)?;
     select_temp_dir(
         &options.device,
@@ -141,7 +137,7 @@ fn prepare_serve_job() -> Result<Job, Exit> {
 
     let target = Target {
         device: options.device,
-        number: number_of(&state.volume.0),
+        number: machine::fnv1a(&state.volume.0),
         term: state.server.map_or(0, |server| server.term.0),
         layout,
         voter: options.server_addr,
@@ -158,11 +154,6 @@ pub fn fail(why: impl Display) -> Exit {
 /// Whether this process was started with `nohup`.
 pub fn ignores_hangups() -> bool {
     node::ignores_hangups().unwrap_or(false)
-}
-
-/// The 64-bit FNV-1a hash, which is the same in every build.
-pub fn number_of(bytes: &[u8]) -> u64 {
-    machine::fnv1a(bytes)
 }
 
 /// Decodes a text file: UTF-8, or UTF-16 with a byte order mark.

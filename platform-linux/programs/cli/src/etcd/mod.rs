@@ -24,12 +24,14 @@ mod url;
 use std::ffi::OsString;
 use std::io;
 use std::process::{Command, ExitCode, Stdio};
+use std::time::Duration;
 
 pub(super) use args::{Args, Source, explain};
 use clap::{Args as _, FromArgMatches};
 use ostrakon_daemon::node::{self, GatewayProcess, GatewayStartError};
 use ostrakon_daemon::setup::{Failure, GatewayFiles, Options, Setup};
 use ostrakon_linux_shim::disk::Access;
+use ostrakon_sys::bounded;
 use ostrakon_sys::child::describe;
 use ostrakon_sys::problem::Problem;
 pub(super) use sources::{
@@ -37,12 +39,15 @@ pub(super) use sources::{
 };
 
 use super::service::file::ServiceFile;
-use super::{Exit, mount, usage_error};
+use super::{Exit, kv, mount, usage_error};
 
 const GATEWAY_PROGRAM: &str = "ostrakon-etcd";
 
 /// If set, the gateway only validates its files, and exits.
 const EXAMINE_VARIABLE: &str = "OSTRAKON_EXAMINE";
+
+/// How long to wait for the store's layout before the gateway is started anyway.
+const LAYOUT_TIME: Duration = Duration::from_secs(1);
 
 /// The options of `ostrakon etcd`, from all their sources.
 #[derive(Debug)]
@@ -92,14 +97,6 @@ fn with_origins(mut problem: Problem, origins: &[String]) -> Problem {
     let end = problem.remedy.as_mut().unwrap_or(&mut problem.text);
     *end += &format!(" (with options from {})", origins.join(", "));
     problem
-}
-
-/// Parses this process's command line and environment.
-fn parse_own() -> Result<Parsed, Problem> {
-    parse(
-        &std::env::args_os().skip(2).collect::<Vec<_>>(),
-        &std::env::vars_os().collect::<Vec<_>>(),
-    )
 }
 
 /// Rewrites an `ostrakon etcd` command line into one that clap accepts. Other commands pass unchanged.
@@ -224,6 +221,12 @@ pub(super) fn run(words: &[OsString], file: &ServiceFile) -> Result<ExitCode, Ex
     let is_voter = prepared.setup.options.is_voter();
     if is_voter {
         examine_device(&prepared.setup).map_err(refused)?;
+    }
+
+    // The gateway makes the same check, but cannot complete the commands in its advice. It also reports a device
+    // that hangs.
+    if let Ok(Err(exit)) = bounded::call(&prepared.setup.options.device, LAYOUT_TIME, kv::read_store_layout) {
+        return Err(exit.into());
     }
 
     let program = gateway_with(std::iter::once("etcd".into()).chain(words.iter().cloned()))

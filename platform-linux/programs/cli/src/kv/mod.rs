@@ -9,7 +9,7 @@
 pub(super) mod destination;
 mod export;
 pub(super) mod hyphens;
-mod import;
+pub(crate) mod import;
 mod keys;
 mod lease;
 mod limits;

@@ -28,6 +28,10 @@ const READ_TIME: Duration = Duration::from_secs(2);
 
 static SUBJECT: OnceLock<Subject> = OnceLock::new();
 
+/// [`Subject::complete`] needs the whole command line. Through this pointer, only a program that sets a subject
+/// links it.
+static COMPLETE: OnceLock<fn(&Subject, &str) -> String> = OnceLock::new();
+
 /// The volume of a command line, and its `--copy`.
 #[derive(Debug)]
 pub(crate) enum Subject {
@@ -39,13 +43,15 @@ pub(crate) enum Subject {
 /// Sets the volume that this process's messages are about.
 pub(crate) fn set_subject(subject: Subject) {
     SUBJECT.get_or_init(|| subject);
+    COMPLETE.get_or_init(|| Subject::complete);
 }
 
 /// Completes a message about the volume on the command line.
 pub(crate) fn complete(message: &str) -> String {
-    SUBJECT
-        .get()
-        .map_or_else(|| message.to_owned(), |subject| subject.complete(message))
+    match (SUBJECT.get(), COMPLETE.get()) {
+        (Some(subject), Some(complete)) => complete(subject, message),
+        _ => message.to_owned(),
+    }
 }
 
 /// The witness of the replica on the command line, from its configuration or from a local voter's record.

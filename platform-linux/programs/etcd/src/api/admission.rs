@@ -11,8 +11,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
-use ostrakon_cli::front::{Audience, Problem};
+use ostrakon_cli::front::Audience;
 use ostrakon_sys::local_users::{user_name, user_of_client};
+use ostrakon_sys::problem::Problem;
 use tokio::net::TcpStream;
 
 use super::refused_users::RefusedUsers;

@@ -6,8 +6,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use ostrakon_cli::front::{Certificates, Problem, Settings, TlsVersion, fingerprint, log, warn};
+use ostrakon_cli::front::{Certificates, Settings, TlsVersion, fingerprint, log, warn};
 use ostrakon_linux_shim::untrusted::printable;
+use ostrakon_sys::problem::Problem;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;

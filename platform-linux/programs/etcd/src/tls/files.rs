@@ -4,7 +4,8 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use ostrakon_cli::front::{Problem, decode_text, read_bytes};
+use ostrakon_cli::front::{decode_text, read_bytes};
+use ostrakon_sys::problem::Problem;
 use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};

@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ostrakon_cli::front::{Certificates, Problem, Settings, report_line, warn};
+use ostrakon_cli::front::{Certificates, Settings, report_line, warn};
+use ostrakon_sys::problem::Problem;
 use tokio::sync::watch;
 
 use super::Acceptor;

@@ -2,7 +2,9 @@
 
 use std::net::IpAddr;
 
-use ostrakon_cli::front::{Certificates, Fingerprint, Issuer, Problem, fingerprint, format_date};
+use ostrakon_cli::front::{Certificates, fingerprint, format_date};
+use ostrakon_placement::roster::{Fingerprint, Issuer};
+use ostrakon_sys::problem::Problem;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension};

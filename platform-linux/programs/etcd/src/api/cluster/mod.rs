@@ -10,7 +10,7 @@ mod record;
 
 use std::time::Duration;
 
-use ostrakon_cli::front::{self, log, warn};
+use ostrakon_cli::front::{log, warn};
 use prost::Message;
 pub(crate) use record::Record;
 pub(super) use record::Records;
@@ -169,7 +169,9 @@ pub(crate) async fn move_leader(caller: &Caller, request: MoveLeaderRequest) -> 
         let device = caller.store().link.device.clone();
         // The task owns the lock, so that it is held until the handover ends, even if this call is
         // cancelled. The tuple drops it only after `hand_over` has returned.
-        let moved = tokio::task::spawn_blocking(move || (front::hand_over(&device, addr), guard).0);
+        let moved = tokio::task::spawn_blocking(move || {
+            (ostrakon_placement::roster::hand_over(&device, addr), guard).0
+        });
         moved.await.or(Err(Error::Stopped))?.map_err(Error::Unavailable)?;
 
         let reached = async {

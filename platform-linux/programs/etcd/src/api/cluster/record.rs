@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt;
 
 use bytes::Buf;
-use ostrakon_cli::front::{Settings, Target, Url, number_of};
-use ostrakon_linux_shim::machine::host_id;
+use ostrakon_cli::front::{Settings, Target, Url};
+use ostrakon_linux_shim::machine::{fnv1a, host_id};
 use prost::Message;
 use ring::digest::{SHA256, digest};
 
@@ -70,7 +70,7 @@ impl Record {
             advertised: texts(&settings.advertise_client_urls),
             voter: target.voter.map(|addr| addr.to_string()).unwrap_or_default(),
             seat: target.seat.map_or(0, |seat| seat.index() as u32 + 1),
-            loopback: number_of(format!("{} {hostname} {network}", host_id()).as_bytes()),
+            loopback: fnv1a(format!("{} {hostname} {network}", host_id()).as_bytes()),
             name,
             listening,
             hostname,

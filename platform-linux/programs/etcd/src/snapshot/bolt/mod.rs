@@ -11,7 +11,7 @@ mod write;
 
 use std::io;
 
-use ostrakon_cli::front::number_of as fnv1a;
+use ostrakon_linux_shim::machine::fnv1a;
 pub(super) use read::{Item, Reader};
 pub(super) use write::Writer;
 
