@@ -9,6 +9,9 @@ use serde_json::Value;
 use crate::failure::{Failure, Result};
 use crate::processes::{output, run};
 
+/// Only tests turn these hooks on. Without them, a build would compile the crates above once more.
+const TEST_HOOKS: &str = "--features=ostrakon-offline/testing";
+
 /// The directory of the workspace.
 pub fn workspace() -> PathBuf {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -45,17 +48,18 @@ pub fn cargo(arguments: &str) -> Command {
 /// Builds a program of the workspace. With the whole workspace selected, its crates have the
 /// features that they have in the tests, and are not built twice.
 pub fn build(name: &str, release: bool) -> Result<PathBuf> {
-    build_with_option(name, release.then_some("--release"))
+    let option = if release { "--release" } else { TEST_HOOKS };
+    build_with_option(name, option)
 }
 
 /// Builds `ostrakon` without the dependencies of the etcd gateway, which shortens a first build.
 pub fn build_without_gateway() -> Result<PathBuf> {
-    build_with_option("ostrakon", Some("--no-default-features"))
+    build_with_option("ostrakon", "--no-default-features")
 }
 
-fn build_with_option(name: &str, option: Option<&str>) -> Result<PathBuf> {
+fn build_with_option(name: &str, option: &str) -> Result<PathBuf> {
     let mut command = cargo("build --workspace --message-format=json-render-diagnostics --bin");
-    command.arg(name).args(option);
+    command.arg(name).arg(option);
     let program = output(command.stderr(Stdio::inherit()))?
         .lines()
         .find_map(|line| {

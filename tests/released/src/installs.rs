@@ -9,15 +9,28 @@ use ostrakon_harness::processes::{run, succeed};
 use ostrakon_released::Trial;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-const CRATES: [&str; 7] = [
+
+/// The crates that `ostrakon-linux` is built from.
+const LINUX_PARTS: [&str; 12] = [
     "ostrakon-core",
-    "ostrakon-c",
-    "ostrakon-kit",
-    "ostrakon-linux",
-    "ostrakon-linux-shim",
     "ostrakon-mirror",
-    "ostrakon-testkit",
+    "ostrakon-linux-shim",
+    "ostrakon-sys",
+    "ostrakon-offline",
+    "ostrakon-supervisor",
+    "ostrakon-fence",
+    "ostrakon-host",
+    "ostrakon-placement",
+    "ostrakon-daemon",
+    "ostrakon-cli",
+    "ostrakon-etcd",
 ];
+
+/// Every crate that is published.
+fn crates() -> impl Iterator<Item = &'static str> {
+    let others = ["ostrakon-linux", "ostrakon-c", "ostrakon-kit", "ostrakon-testkit"];
+    LINUX_PARTS.into_iter().chain(others)
+}
 
 /// `install` gets an empty directory outside the checkout, and returns the program.
 pub(crate) fn check(install: fn(&Path) -> Result<PathBuf>) -> Result<()> {
@@ -50,8 +63,8 @@ pub(crate) fn from_git(dir: &Path) -> Result<PathBuf> {
 }
 
 pub(crate) fn from_crates(dir: &Path) -> Result<PathBuf> {
-    succeed(cargo("package --locked").args(CRATES.map(|name| format!("--package={name}"))))?;
-    for name in CRATES.map(|name| format!("{name}-{VERSION}")) {
+    succeed(cargo("package --locked").args(crates().map(|name| format!("--package={name}"))))?;
+    for name in crates().map(|name| format!("{name}-{VERSION}")) {
         let archive = target_dir().join(format!("package/{name}.crate"));
         succeed(Command::new("tar").arg("-xf").arg(archive).current_dir(dir))?;
         has_files(&dir.join(&name), &["README.md", "LICENSE-MIT", "LICENSE-APACHE"])?;
@@ -61,15 +74,14 @@ pub(crate) fn from_crates(dir: &Path) -> Result<PathBuf> {
         }
     }
     // The packaged crates stand in for those of the registry.
-    let [core, mirror, shim] = ["ostrakon-core", "ostrakon-mirror", "ostrakon-linux-shim"].map(|name| {
+    let patch = |name: &str| {
         let path = dir.join(format!("{name}-{VERSION}"));
         format!("--config=patch.crates-io.{name}.path='{}'", path.display())
-    });
+    };
     let kit = dir.join(format!("ostrakon-kit-{VERSION}"));
-    succeed(cargo_in(&kit, "check --all-features").arg(&core))?;
-    let kit_patch = format!("--config=patch.crates-io.ostrakon-kit.path='{}'", kit.display());
+    succeed(cargo_in(&kit, "check --all-features").arg(patch("ostrakon-core")))?;
     let testkit = dir.join(format!("ostrakon-testkit-{VERSION}"));
-    succeed(cargo_in(&testkit, "check").args([&core, &kit_patch]))?;
+    succeed(cargo_in(&testkit, "check").args(["ostrakon-core", "ostrakon-kit"].map(patch)))?;
     let c_files = [
         "CMakeLists.txt",
         "cmake/firmware.toml",
@@ -81,7 +93,7 @@ pub(crate) fn from_crates(dir: &Path) -> Result<PathBuf> {
         dir,
         &format!("install --locked --root . --path ostrakon-linux-{VERSION}"),
     );
-    succeed(install.args([core, mirror, shim]))?;
+    succeed(install.args(LINUX_PARTS.map(patch)))?;
     Ok(dir.join("bin/ostrakon"))
 }
 
@@ -134,7 +146,9 @@ mod tests {
         let published = packages.filter(|package| package["publish"].is_null());
         let names = published.map(|package| package["name"].as_str().unwrap());
         assert_eq!(
-            names.filter(|name| !CRATES.contains(name)).collect::<Vec<_>>(),
+            names
+                .filter(|name| !crates().any(|listed| listed == *name))
+                .collect::<Vec<_>>(),
             [""; 0]
         );
         Ok(())

@@ -16,10 +16,11 @@ use ostrakon_harness::cluster::{NodeId, TEST_TIMEOUT};
 use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::gateways::wait_healthy;
 use ostrakon_harness::http;
-use ostrakon_harness::processes::{output, succeed};
+use ostrakon_harness::processes::{children, output, succeed};
 use ostrakon_harness::released::{self, FIRST_LAYOUT, PREVIOUS, VERSION_0_9_0};
-use ostrakon_harness::wait::retry;
+use ostrakon_harness::wait::{find, retry};
 use ostrakon_released::Trial;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 /// The pause between two puts at one gateway.
@@ -35,6 +36,7 @@ pub(crate) fn check() -> Result<()> {
         let puts = rolling_upgrade(mode, &previous, &new)?;
         println!("{mode:?}: a rolling upgrade from {PREVIOUS} keeps all {puts} acknowledged puts");
     }
+    new_gateway_under_old_voter(&previous, &new)?;
     service_on_both(&previous, &new)?;
     for leader in [&previous, &new] {
         crate::locks::check(leader, [&previous, &new])?;
@@ -249,6 +251,45 @@ fn rolling_upgrade(mode: Mode, old: &Path, new: &Path) -> Result<usize> {
         hosts.wait_for_successor(new)
     })?;
     has_acknowledged_puts(&writers)
+}
+
+/// An upgrade replaces the programs under a running voter. If its gateway dies, it starts the new one, with the
+/// arguments of its own release.
+fn new_gateway_under_old_voter(old: &Path, new: &Path) -> Result<()> {
+    let mut hosts = Hosts::format(Mode::Seats, old)?;
+    let installed = hosts.trial.cluster.dir().join("ostrakon");
+    let gateway_of = |program: &Path| program.with_file_name("ostrakon-etcd");
+    fs::copy(old, &installed).during("installing the old program")?;
+    fs::copy(gateway_of(old), gateway_of(&installed)).during("installing the old gateway")?;
+
+    let gateway = hosts.trial.cluster.free_addr()?;
+    let line =
+        format!("etcd IMAGE --listen-client-urls http://{gateway} --name one --auto-compaction-retention 1h");
+    let node = hosts.boot(0, &installed, &line)?;
+    let pair = json!({ "key": "AAAA", "value": "AAAA" });
+    retry("a put", || call(gateway, "put", &pair))?;
+
+    fs::remove_file(gateway_of(&installed)).during("removing the old gateway")?;
+    fs::copy(gateway_of(new), gateway_of(&installed)).during("installing the new gateway")?;
+    let voter = hosts.trial.cluster.get(node).pid();
+    let running = || children(voter).into_iter().find(|&child| is_gateway(child));
+    let old_gateway = find("the old gateway", running);
+    kill_process(old_gateway, Signal::KILL).during("killing the old gateway")?;
+
+    find("the new gateway", || {
+        running().filter(|&child| child != old_gateway)
+    });
+    let range = retry("a read", || call(gateway, "range", &json!({ "key": "AAAA" })))?;
+    ensure(range["kvs"][0]["value"] == "AAAA", || {
+        format!("the new gateway has returned {range}")
+    })?;
+    println!("a voter of {PREVIOUS} restarts the new gateway");
+    Ok(())
+}
+
+fn is_gateway(process: Pid) -> bool {
+    let name = fs::read_to_string(format!("/proc/{}/comm", process.as_raw_nonzero()));
+    name.is_ok_and(|name| name.trim_end() == "ostrakon-etcd")
 }
 
 /// One host of an older pair is upgraded. It names the cause both as the standby and as the leader, and its

@@ -1,4 +1,4 @@
-//! Checks layering: a module and its tests may import only from lower layers.
+//! Checks layering within a crate: a module and its tests may import only from lower layers.
 
 /// The layers of one module's children, lowest first.
 struct Hierarchy {
@@ -20,35 +20,12 @@ const HIERARCHIES: [Hierarchy; 6] = [
         ],
     },
     Hierarchy {
-        sources: "platform-linux/src/",
+        sources: "platform-linux/programs/daemon/src/",
         within: &[],
-        layers: &[
-            &[
-                "sys",
-                "shim",
-                "clock",
-                "stderr_log",
-                "entropy",
-                "machine",
-                "problem",
-                "text_file",
-                "untrusted",
-            ],
-            &["disk", "net", "runtime"],
-            &["offline", "leftovers"],
-            &["fence", "gateway_support", "program"],
-            &["host"],
-            &["application", "kv"],
-            &["placement", "report"],
-            &["setup"],
-            &["node"],
-            &["cli"],
-            &["durable"],
-            &["lib", "main"],
-        ],
+        layers: &[&["report"], &["setup"], &["node"], &["lib"]],
     },
     Hierarchy {
-        sources: "platform-linux/etcd/",
+        sources: "platform-linux/programs/etcd/src/",
         within: &[],
         layers: &[
             &["error", "limits", "log", "meters", "proto", "tls"],
@@ -58,7 +35,7 @@ const HIERARCHIES: [Hierarchy; 6] = [
             &["api"],
             &["http"],
             &["copy", "serve"],
-            &["main"],
+            &["lib"],
         ],
     },
     Hierarchy {
@@ -192,23 +169,26 @@ mod tests {
     #[test]
     fn detects_import_from_same_or_higher_layer() {
         let count = |name: &str, text| check(name, text).len();
-        let fence = |text| count("platform-linux/src/fence/map/mod.rs", text);
+        let auth = |text| count("platform-linux/programs/etcd/src/auth/token/mod.rs", text);
         assert_eq!(
-            fence("use crate::{clock, disk::Disk};\n/// [`crate::host`]\nuse super::host;"),
+            auth("use crate::{log, store::Store};\n/// [`crate::api`]\nuse super::api;"),
             0
         );
         for text in [
-            "crate::program::run()",
-            "use crate::{\n clock,\n host::Host,\n};",
-            "use super::super::cli;",
+            "crate::watch::run()",
+            "use crate::{\n log,\n api::Api,\n};",
+            "use super::super::http;",
         ] {
-            assert_eq!(fence(text), 1, "{text}");
+            assert_eq!(auth(text), 1, "{text}");
         }
         assert_eq!(count("core/src/store/disk/mod.rs", "use super::data::Data;"), 1);
         assert_eq!(
-            count("platform-linux/etcd/api/mod.rs", "use crate::http::Port;"),
+            count(
+                "platform-linux/programs/etcd/src/api/mod.rs",
+                "use crate::http::Port;"
+            ),
             1
         );
-        assert_eq!(count("platform-linux/src/unlisted.rs", ""), 1);
+        assert_eq!(count("platform-linux/shim/src/unlisted.rs", ""), 1);
     }
 }

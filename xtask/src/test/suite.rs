@@ -42,7 +42,7 @@ const CLASSES: [(&str, Class); 21] = [
     ("tests/clusters: plain", Class::Plain),
     ("tests/clusters: root", Class::Root),
     ("tests/clusters: timed", Class::Timed),
-    ("platform-linux:", Class::Light),
+    ("platform-linux/programs/", Class::Light),
     ("platform-linux/shim:", Class::Light),
     ("tests/etcd: etcd", Class::Light),
     ("tests/harness", Class::Light),
@@ -66,7 +66,7 @@ const SLOW_MODULE: &str = "slow::";
 const WITH_LONG_SEARCHES: [&str; 5] = [
     "core/kit: adapters",
     "core/kit: shared_memory",
-    "platform-linux: ostrakon_linux",
+    "platform-linux/programs/",
     "tests/clusters: plain",
     "tests/simulator:",
 ];
@@ -313,6 +313,10 @@ mod tests {
         assert_eq!(class("tests/clusters", "root"), Class::Root);
         assert_eq!(class("tests/clusters", "plain"), Class::Plain);
         assert_eq!(class("platform-linux/shim", "failover"), Class::Light);
+        assert_eq!(
+            class("platform-linux/programs/fence", "ostrakon_fence"),
+            Class::Light
+        );
         assert_eq!(class("tests/model", "rules"), Class::Simulating);
         assert_eq!(class("core", "ostrakon_core"), Class::Computing);
     }

@@ -4,10 +4,7 @@
 //! [`main`] expands a configuration name into options, parses the arguments and dispatches. The same
 //! executable also runs a node's helper processes, which a special first argument selects.
 
-#![allow(
-    missing_docs,
-    reason = "only the other crates of `ostrakon-linux` use this interface"
-)]
+#![allow(missing_docs, reason = "only our own crates use this interface")]
 
 mod check;
 mod clear_log;

@@ -7,10 +7,7 @@
 //! - [`setup`] has the options and the preflight checks, which `ostrakon check` runs too.
 //! - [`node`] holds the ports and the watchdog, and joins the cluster again whenever its mount ends.
 
-#![allow(
-    missing_docs,
-    reason = "only the other crates of `ostrakon-linux` use this interface"
-)]
+#![allow(missing_docs, reason = "only our own crates use this interface")]
 
 pub mod node;
 pub mod report;

@@ -15,10 +15,7 @@
 //! - [`QuerySchedule`]: when that test and the other periodic queries run.
 //! - [`kill`]: the built-in agent, which kills a local process.
 
-#![allow(
-    missing_docs,
-    reason = "only the other crates of `ostrakon-linux` use this interface"
-)]
+#![allow(missing_docs, reason = "only our own crates use this interface")]
 
 mod agent;
 mod attempt;

@@ -20,10 +20,7 @@
 //! - `with_store`: the leader's key-value store, and its memory.
 //! - [`kv`], [`application`]: the clients of the store and of a durable application.
 
-#![allow(
-    missing_docs,
-    reason = "only the other crates of `ostrakon-linux` use this interface"
-)]
+#![allow(missing_docs, reason = "only our own crates use this interface")]
 
 pub mod application;
 mod boot_wait;

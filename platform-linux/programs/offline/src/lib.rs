@@ -21,10 +21,7 @@
 //! - `sorted`, `window`: sort and reread an import that exceeds memory.
 //! - `writes`: issues every write, and names the devices that a failed command has changed.
 
-#![allow(
-    missing_docs,
-    reason = "only the other crates of `ostrakon-linux` use this interface"
-)]
+#![allow(missing_docs, reason = "only our own crates use this interface")]
 
 pub mod allocation;
 pub mod archive;

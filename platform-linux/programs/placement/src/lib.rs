@@ -24,10 +24,7 @@
 //! - `local_monitor`: monitors a host's mount table and standby flag.
 //! - `StateDir`: state that survives a reboot, such as the `clone_record`.
 
-#![allow(
-    missing_docs,
-    reason = "only the other crates of `ostrakon-linux` use this interface"
-)]
+#![allow(missing_docs, reason = "only our own crates use this interface")]
 
 mod background;
 mod board;

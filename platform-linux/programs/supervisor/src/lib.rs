@@ -31,10 +31,7 @@
 //! - [`namespace`]: the mount namespace, and what the program mounts in it.
 //! - `shares`: the network filesystems that are read-only there.
 
-#![allow(
-    missing_docs,
-    reason = "only the other crates of `ostrakon-linux` use this interface"
-)]
+#![allow(missing_docs, reason = "only our own crates use this interface")]
 
 mod holder;
 mod job;

@@ -7,10 +7,7 @@
 //!   the state of disks, mounts, addresses and processes, and leave policy to their callers. Those that the
 //!   platform needs too are re-exported from the shim.
 
-#![allow(
-    missing_docs,
-    reason = "only the other crates of `ostrakon-linux` use this interface"
-)]
+#![allow(missing_docs, reason = "only our own crates use this interface")]
 
 pub mod address;
 pub mod boot_mounts;

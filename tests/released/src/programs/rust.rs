@@ -28,7 +28,7 @@ const COMMENTED: [&str; 5] = [
     "core/src/**/*.rs",
     "core/kit/src/**/*.rs",
     "core/testkit/src/**/*.rs",
-    "platform-linux/src/kv/mod.rs",
+    "platform-linux/src/**/*.rs",
     "platform-linux/shim/src/**/*.rs",
 ];
 

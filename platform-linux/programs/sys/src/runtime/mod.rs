@@ -7,7 +7,7 @@
 //!
 //! The file has four lines: pid, pid namespace, start time (against pid reuse) and boot id. A file from
 //! another boot proves nothing. A fifth line has the pid and start time of the supervisor, the parent
-//! process of the leader's program ([`crate::program`]). That holds its own lock on `<rid>.supervisor`,
+//! process of the leader's program. That holds its own lock on `<rid>.supervisor`,
 //! visible across pid namespaces. A node is dead only when its supervisor is gone too.
 //!
 //! A node that leaves cleanly removes its file, unless a request still hangs in the kernel. So does a
