@@ -8,11 +8,11 @@
 //! The stages run in this order. A verify that has found something ends after the check.
 //!
 //! 1. `Quiesce`. If recovery is stuck on the allocation map, a repair first rebuilds that from the tree.
-//! 2. `Metadata`, and the traversal `Check`: find the corrupt blocks.
-//! 3. The traversal `Prune`: unlink the corrupt pages.
+//! 2. `Metadata`, and the traversal `Check` with `ReadPage` and `CorruptPage`: find the corrupt blocks.
+//! 3. The traversal `Prune`, with `Unlink`: unlink the corrupt pages.
 //! 4. For each window of page numbers, the traversal `Reach`, and then `Orphan` to `Free`.
 //! 5. `Apply`. If nothing was found, the inspection ends here, or after `Flush`.
-//! 6. `RepairRows`, if rows were lost, and the final `Checkpoint`.
+//! 6. `RepairRows`, if rows were lost, and then `BeginCheckpoint` and `AwaitCheckpoint`.
 //!
 //! Two orders matter. The client learns of the reachable corrupt leaves before any is unlinked, so it
 //! learns what the repair loses (M5). And from the first unlink on, every checkpoint is marked as under
@@ -59,8 +59,16 @@ enum Stage {
         index: u64,
         restores: bool,
     },
-    /// Traverses the tree.
-    Traverse(Purpose, Visit),
+    /// A traversal has arrived at a page.
+    Visit(Purpose),
+    /// The check waits for this page to be read from the device.
+    ReadPage(Link),
+    /// The check has reported this page as corrupt.
+    CorruptPage(Link),
+    /// Unlinks this corrupt page, whose keys have been reported.
+    Unlink(Link),
+    /// A traversal moves on to the next page.
+    Leave(Purpose),
     /// Checks whether this page is an orphan.
     Orphan(u32),
     /// Reinserts this row of an orphan.
@@ -77,14 +85,14 @@ enum Stage {
     /// Restores consistency between the tables, after rows were lost.
     RepairRows,
     /// Commits the repaired tree.
-    Checkpoint {
-        has_begun: bool,
-    },
+    BeginCheckpoint,
+    AwaitCheckpoint,
     Done {
         succeeded: bool,
     },
 }
 
+/// What a traversal of the tree is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Purpose {
     /// Marks each page of the tree as allocated, to replace a corrupt allocation map.
@@ -95,19 +103,6 @@ enum Purpose {
     Prune,
     /// Marks the reachable pages, in the window that starts at this page number.
     Reach(u32),
-}
-
-/// The progress on the current page.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Visit {
-    /// Looks up the link to the page.
-    Find,
-    /// Waits for the probe to read the page from the device.
-    Read(Link),
-    /// The page is corrupt, and any finding so far has reached the client.
-    Corrupt(Link),
-    /// Moves on to the next page.
-    Leave,
 }
 
 /// A pending finding. Its keys are borrowed from `traversal` or `row_repair` when it is sent.
@@ -231,9 +226,14 @@ impl Inspection {
             self.stage = match self.step(engine, is_mounted) {
                 Ok(stage) => stage,
                 Err(Stall::Corrupt(page_no)) => self.restart(engine, engine.disk.context.page_block(page_no)),
-                // The step may be waiting for cache frames or page numbers, which only a checkpoint frees.
-                Err(Stall::Wait) if self.allows_checkpoints() && engine.checkpoint_if_due() => self.stage,
-                Err(Stall::Wait) => return retry_at,
+                Err(Stall::Wait) => {
+                    // The step may be waiting for cache frames or page numbers, which only a checkpoint frees.
+                    let has_begun_checkpoint = self.allows_checkpoints() && engine.checkpoint_if_due();
+                    if !has_begun_checkpoint {
+                        return retry_at;
+                    }
+                    self.stage
+                }
             };
         }
         Some(now)
@@ -243,81 +243,35 @@ impl Inspection {
     const fn allows_checkpoints(&self) -> bool {
         !matches!(
             self.stage,
-            Stage::Quiesce | Stage::Metadata { .. } | Stage::Checkpoint { .. }
+            Stage::Quiesce | Stage::Metadata { .. } | Stage::BeginCheckpoint | Stage::AwaitCheckpoint
         )
     }
 
-    /// Runs one step, and returns the next stage. The arms of a stage are tried in order, and several of
-    /// their guards do the stage's work.
+    /// Does one step of the present stage, and returns the next stage.
     fn step(&mut self, engine: &mut Engine<'_>, is_mounted: IsMounted<'_>) -> Result<Stage, Stall> {
-        Ok(match (self.stage, engine.work.mode) {
-            (Stage::Quiesce, Mode::Stuck(block)) => self.emit(Finding::Block(block), Stage::Stuck(block)),
-            (Stage::Quiesce, _) if engine.follow_recovery() => Stage::Quiesce,
-            (Stage::Quiesce, _) if engine.disk.is_quiescent() => Stage::Metadata {
-                index: 0,
-                restores: false,
-            },
-            (Stage::Quiesce, _) => return Err(Stall::Wait),
-            (Stage::Stuck(block), _) if !engine.disk.lacks_only_map() => self.give_up(block),
-            (Stage::Stuck(_), _) if !self.repairs => Stage::Done { succeeded: false },
-            // A rebuilt map lacks the allocation zones that keep delayed writes off the tree (S1), so
-            // wait those out.
-            (Stage::Stuck(_), _) if engine.work.times.now < self.quiet_at => return Err(Stall::Wait),
-            (Stage::Stuck(_), _) => {
-                engine.disk.tree.space.map.fill(0);
-                Stage::Traverse(Purpose::RebuildMap, Visit::Find)
-            }
-            (Stage::Metadata { index, restores }, _) => self.check_metadata(engine, index, restores)?,
-            (Stage::Traverse(purpose, visit), _) => self.visit(engine, purpose, visit)?,
-            (Stage::Orphan(page_no), _) => self.find_orphan(engine, page_no)?,
-            // Adopted rows may fill their new leaves only by half, and the store may have been full.
-            (Stage::Adopt(..), _) if engine.pack_if_overfull()? => self.stage,
-            (Stage::Adopt(link, row), _) if engine.disk.tree.adopt(link, row)? => Stage::Adopt(link, row + 1),
-            // The orphan is freed only after its last row is reinserted. After a power cut in between it is
-            // still allocated, so the resumed repair finds it again.
-            (Stage::Adopt(link, _), _) => Stage::Free(link.place),
-            (Stage::Lost(page_no), _) => {
-                self.lost = LostTables::ALL;
-                self.emit(ALL_KEYS, Stage::Free(page_no))
-            }
-            (Stage::Free(page_no), _) => engine
-                .disk
-                .tree
-                .free(page_no)
-                .map(|()| self.after_orphan(engine, page_no))?,
-            (Stage::Apply, Mode::Stuck(block)) => self.restart(engine, block),
-            (Stage::Apply, _) if !engine.apply_records()? => Stage::Apply,
-            (Stage::Apply, _) if !self.has_findings && engine.disk.has_short_log() => Stage::Flush,
-            (Stage::Apply, _) if !self.has_findings => Stage::Done { succeeded: true },
-            (Stage::Apply, _) if self.lost == LostTables::NONE => Stage::Checkpoint { has_begun: false },
-            (Stage::Apply, _) => {
-                self.row_repair = Mender::new(engine.counters.clock);
-                Stage::RepairRows
-            }
-            (Stage::Flush, _) if !engine.disk.is_quiescent() => return Err(Stall::Wait),
-            (Stage::Flush, Mode::Serving) if engine.disk.can_free_log(engine.log_from()) => {
-                engine.disk.begin_checkpoint(engine.counters, engine.log_from());
-                Stage::Flush
-            }
-            (Stage::Flush, _) => Stage::Done { succeeded: true },
-            (Stage::RepairRows, _) => self.repair_rows(engine, is_mounted)?,
-            (Stage::Checkpoint { .. }, _) if !engine.disk.is_quiescent() => return Err(Stall::Wait),
-            (Stage::Checkpoint { has_begun: false }, _) => {
-                // One checkpoint record commits the repaired tree and clears the mark. A power cut before
-                // it resumes the repair (M6).
-                engine.disk.set_under_repair(false);
-                engine.disk.tree.space.reset_meter(None, engine.counters.revision);
-                engine
-                    .disk
-                    .begin_checkpoint(engine.counters, engine.disk.log.state.end);
-                Stage::Checkpoint { has_begun: true }
-            }
-            (Stage::Checkpoint { has_begun: true }, _) => {
-                engine.resume_after_repair();
-                Stage::Done { succeeded: true }
-            }
-            (done @ Stage::Done { .. }, _) => done,
-        })
+        match self.stage {
+            Stage::Quiesce => self.quiesce(engine),
+            Stage::Stuck(block) => self.begin_map_rebuild(engine, block),
+            Stage::Metadata { index, restores } => self.check_metadata(engine, index, restores),
+            Stage::Visit(Purpose::Check) => self.find_page_to_check(engine),
+            Stage::Visit(Purpose::Prune) => self.find_page_to_unlink(engine),
+            Stage::Visit(Purpose::RebuildMap) => self.mark_allocated(engine),
+            Stage::Visit(Purpose::Reach(first)) => self.mark_reached(engine, first),
+            Stage::ReadPage(link) => self.check_page(engine, link),
+            Stage::CorruptPage(link) => self.judge_corrupt_page(engine, link),
+            Stage::Unlink(link) => self.unlink(engine, link),
+            Stage::Leave(purpose) => self.leave_page(engine, purpose),
+            Stage::Orphan(page_no) => self.find_orphan(engine, page_no),
+            Stage::Adopt(link, row) => adopt_row(engine, link, row),
+            Stage::Lost(page_no) => Ok(self.report_lost_orphan(page_no)),
+            Stage::Free(page_no) => self.free_orphan(engine, page_no),
+            Stage::Apply => self.apply_log(engine),
+            Stage::Flush => flush_log(engine),
+            Stage::RepairRows => self.repair_rows(engine, is_mounted),
+            Stage::BeginCheckpoint => begin_checkpoint(engine),
+            Stage::AwaitCheckpoint => await_checkpoint(engine),
+            Stage::Done { .. } => Ok(self.stage),
+        }
     }
 
     /// Queues a finding for the client. The stage `then` begins once it is acknowledged.
@@ -344,11 +298,43 @@ impl Inspection {
         Stage::Quiesce
     }
 
+    fn quiesce(&mut self, engine: &mut Engine<'_>) -> Result<Stage, Stall> {
+        if let Mode::Stuck(block) = engine.work.mode {
+            return Ok(self.emit(Finding::Block(block), Stage::Stuck(block)));
+        }
+        if engine.follow_recovery() {
+            return Ok(Stage::Quiesce);
+        }
+
+        require_quiescence(engine)?;
+        Ok(Stage::Metadata {
+            index: 0,
+            restores: false,
+        })
+    }
+
+    /// Of the blocks on which recovery can be stuck, a repair can replace only the allocation map.
+    fn begin_map_rebuild(&mut self, engine: &mut Engine<'_>, block: BlockNo) -> Result<Stage, Stall> {
+        if !engine.disk.lacks_only_map() {
+            return Ok(self.give_up(block));
+        }
+        if !self.repairs {
+            return Ok(Stage::Done { succeeded: false });
+        }
+
+        // A rebuilt map lacks the allocation zones that keep delayed writes off the tree (S1), so wait those out.
+        if engine.work.times.now < self.quiet_at {
+            return Err(Stall::Wait);
+        }
+        engine.disk.tree.space.map.fill(0);
+        Ok(Stage::Visit(Purpose::RebuildMap))
+    }
+
     /// Verifies one metadata block. Only labels are rewritten, because the final checkpoint replaces the
     /// rest.
     fn check_metadata(&mut self, engine: &Engine<'_>, index: u64, restores: bool) -> Result<Stage, Stall> {
         let Some((at, target)) = engine.disk.metadata_block(index) else {
-            return Ok(Stage::Traverse(Purpose::Check, Visit::Find));
+            return Ok(Stage::Visit(Purpose::Check));
         };
 
         let target = if restores { Target::NewLabel } else { target };
@@ -366,79 +352,110 @@ impl Inspection {
         })
     }
 
-    /// One step of a traversal. An arm that does not return is done with the current page.
-    fn visit(&mut self, engine: &mut Engine<'_>, purpose: Purpose, visit: Visit) -> Result<Stage, Stall> {
+    fn find_page_to_check(&mut self, engine: &mut Engine<'_>) -> Result<Stage, Stall> {
+        match self.traversal.link(&mut engine.disk.tree) {
+            Ok(link) if engine.disk.is_written(link) => Ok(Stage::ReadPage(link)),
+            Ok(_) => Ok(Stage::Leave(Purpose::Check)),
+            // The corrupt ancestor was already reported on its own level.
+            Err(Stall::Corrupt(_)) if !self.reported.is_empty() => Ok(Stage::Leave(Purpose::Check)),
+            Err(stall) => Err(stall),
+        }
+    }
+
+    fn check_page(&mut self, engine: &Engine<'_>, link: Link) -> Result<Stage, Stall> {
+        let disk = &engine.disk;
+        let at = disk.context.layout.page(link.place);
+        let target = Target::Page(Some(link.birth), self.traversal.level);
+        if self.probe.check(disk, at, target)?.is_some() {
+            return Ok(Stage::Leave(Purpose::Check));
+        }
+
+        let finding = Finding::Block(disk.context.headers.block(at));
+        Ok(self.emit(finding, Stage::CorruptPage(link)))
+    }
+
+    /// Decides what the loss of a corrupt page costs.
+    fn judge_corrupt_page(&mut self, engine: &mut Engine<'_>, link: Link) -> Result<Stage, Stall> {
         let disk = &mut engine.disk;
-        let then = |visit| Stage::Traverse(purpose, visit);
-        match (purpose, visit) {
-            (_, Visit::Leave) if self.traversal.advance(&mut disk.tree)? => return Ok(then(Visit::Find)),
-            (_, Visit::Leave) => return Ok(self.after_traversal(engine, purpose)),
-            (Purpose::Check, Visit::Find) => match self.traversal.link(&mut disk.tree) {
-                Ok(link) if disk.is_written(link) => return Ok(then(Visit::Read(link))),
-                Ok(_) => {}
-                // The corrupt ancestor was already reported on its own level.
-                Err(Stall::Corrupt(_)) if !self.reported.is_empty() => {}
-                Err(stall) => return Err(stall),
-            },
-            (_, Visit::Read(link)) => {
-                let at = disk.context.layout.page(link.place);
-                let target = Target::Page(Some(link.birth), self.traversal.level);
-                if self.probe.check(disk, at, target)?.is_none() {
-                    return Ok(self.emit(
-                        Finding::Block(disk.context.headers.block(at)),
-                        then(Visit::Corrupt(link)),
-                    ));
-                }
+        if self.repairs {
+            // If the cache still has a valid copy, a checkpoint will write that, and nothing is lost.
+            if disk.tree.rewrite(&self.traversal, is_valid_row)? {
+                return Ok(Stage::Leave(Purpose::Check));
             }
-            // The cache still has a valid copy, which a checkpoint will write, so nothing is lost.
-            (Purpose::Check, Visit::Corrupt(_))
-                if self.repairs && disk.tree.rewrite(&self.traversal, is_valid_row)? => {}
             // Format 4's long keys need the offline tool.
-            (Purpose::Check, Visit::Corrupt(link)) if self.repairs && disk.context.layout.is_large() => {
+            if disk.context.layout.is_large() {
                 return Ok(self.give_up(disk.context.page_block(link.place)));
             }
-            // Only a leaf loses keys. The leaves below an inner page are adopted later.
-            (Purpose::Check, Visit::Corrupt(link)) => {
-                let _ = self.reported.push(link.place);
-                self.report = self.traversal.is_at_leaf(&disk.tree).then_some(Report::Keys);
-            }
-            // This pass reads through the cache. A page is unlinked only if it fails several rounds of
-            // retries, and only after the client has been told of its keys.
-            (Purpose::Prune, Visit::Find) => {
-                let link = self.traversal.link(&mut disk.tree)?;
-                if disk.tree.has_page(&self.traversal, is_valid_row)? {
-                    self.probe.rounds = 0;
-                } else if self.probe.repeats_round() {
-                    disk.tree.cache.forget_corrupt();
-                    return Ok(then(Visit::Find));
-                } else {
-                    // `level` is `None` at the root, which may be the tree's only leaf.
-                    let may_be_leaf = self.traversal.is_at_leaf(&disk.tree) || self.traversal.level.is_none();
-                    self.report =
-                        (may_be_leaf && !self.reported.contains(&link.place)).then_some(Report::Keys);
-                    return Ok(then(Visit::Corrupt(link)));
-                }
-            }
-            (Purpose::Prune, Visit::Corrupt(link)) => self.prune(engine, link)?,
-            (Purpose::RebuildMap | Purpose::Reach(_), _) => {
-                // Fail on a corrupt root page, or the traversal would silently miss all other pages.
-                disk.tree.depth()?;
-                let page_no = self.traversal.link(&mut disk.tree)?.place;
-                match purpose {
-                    Purpose::Reach(first) if (first..first + WINDOW_PAGES).contains(&page_no) => {
-                        // `first` is a multiple of 8, so the page number gives the bit within the byte.
-                        self.reached[(page_no - first) as usize / 8] |= 1 << (page_no % 8);
-                    }
-                    Purpose::Reach(_) => {}
-                    _ => disk.tree.space.restore(page_no),
-                }
-            }
         }
-        Ok(then(Visit::Leave))
+
+        // Only a leaf loses keys. The leaves below an inner page are adopted later.
+        let _ = self.reported.push(link.place);
+        self.report = self.traversal.is_at_leaf(&disk.tree).then_some(Report::Keys);
+        Ok(Stage::Leave(Purpose::Check))
+    }
+
+    /// Reads a page through the cache. It is unlinked only if it fails several rounds of retries, and only
+    /// after the client has been told of its keys.
+    fn find_page_to_unlink(&mut self, engine: &mut Engine<'_>) -> Result<Stage, Stall> {
+        let tree = &mut engine.disk.tree;
+        let link = self.traversal.link(tree)?;
+        if tree.has_page(&self.traversal, is_valid_row)? {
+            self.probe.rounds = 0;
+            return Ok(Stage::Leave(Purpose::Prune));
+        }
+        if self.probe.repeats_round() {
+            tree.cache.forget_corrupt();
+            return Ok(Stage::Visit(Purpose::Prune));
+        }
+
+        // `level` is `None` at the root, which may be the tree's only leaf.
+        let may_be_leaf = self.traversal.is_at_leaf(tree) || self.traversal.level.is_none();
+        self.report = (may_be_leaf && !self.reported.contains(&link.place)).then_some(Report::Keys);
+        Ok(Stage::Unlink(link))
+    }
+
+    /// The number of the page at which the traversal has arrived.
+    fn visited_page(&mut self, engine: &mut Engine<'_>) -> Result<u32, Stall> {
+        // Fail on a corrupt root page, or the traversal would silently miss all other pages.
+        engine.disk.tree.depth()?;
+        Ok(self.traversal.link(&mut engine.disk.tree)?.place)
+    }
+
+    fn mark_allocated(&mut self, engine: &mut Engine<'_>) -> Result<Stage, Stall> {
+        let page_no = self.visited_page(engine)?;
+        engine.disk.tree.space.restore(page_no);
+        Ok(Stage::Leave(Purpose::RebuildMap))
+    }
+
+    /// `first` is the first page number of the window.
+    fn mark_reached(&mut self, engine: &mut Engine<'_>, first: u32) -> Result<Stage, Stall> {
+        let page_no = self.visited_page(engine)?;
+        if (first..first + WINDOW_PAGES).contains(&page_no) {
+            // `first` is a multiple of 8, so the page number gives the bit within the byte.
+            self.reached[(page_no - first) as usize / 8] |= 1 << (page_no % 8);
+        }
+        Ok(Stage::Leave(Purpose::Reach(first)))
+    }
+
+    fn leave_page(&mut self, engine: &mut Engine<'_>, purpose: Purpose) -> Result<Stage, Stall> {
+        if self.traversal.advance(&mut engine.disk.tree)? {
+            return Ok(Stage::Visit(purpose));
+        }
+
+        Ok(match purpose {
+            Purpose::RebuildMap => {
+                engine.pause(engine.work.times.now);
+                engine.disk.accept_map();
+                Stage::Quiesce
+            }
+            Purpose::Check => self.after_check(),
+            Purpose::Prune => self.after_pruning(),
+            Purpose::Reach(first) => self.begin_orphans(engine, first),
+        })
     }
 
     /// Unlinks a corrupt page, and notes what the later stages must mend.
-    fn prune(&mut self, engine: &mut Engine<'_>, link: Link) -> Result<(), Stall> {
+    fn unlink(&mut self, engine: &mut Engine<'_>, link: Link) -> Result<Stage, Stall> {
         let tree = &mut engine.disk.tree;
         let is_leaf = self.traversal.is_at_leaf(tree);
         tree.prune(&self.traversal, link)?;
@@ -453,39 +470,43 @@ impl Inspection {
         if is_leaf {
             self.lost.add(&self.traversal.from, self.traversal.below());
         }
-        Ok(())
+        Ok(Stage::Leave(Purpose::Prune))
     }
 
-    /// The stage that follows a complete traversal.
-    fn after_traversal(&mut self, engine: &mut Engine<'_>, purpose: Purpose) -> Stage {
-        match purpose {
-            Purpose::RebuildMap => {
-                engine.pause(engine.work.times.now);
-                engine.disk.accept_map();
-                Stage::Quiesce
-            }
-            Purpose::Check if self.has_findings && !self.repairs => Stage::Done { succeeded: false },
-            Purpose::Check if !self.reported.is_empty() => Stage::Traverse(Purpose::Prune, Visit::Find),
-            Purpose::Check | Purpose::Prune if self.has_orphans => self.begin_window(0),
-            // The log is applied only now, because a record that needs a corrupt page halts the store (M4).
-            Purpose::Check | Purpose::Prune => Stage::Apply,
-            Purpose::Reach(first) => {
-                // Exclude free and zone pages now, because adopting rows may allocate them.
-                for offset in
-                    (0..WINDOW_PAGES).filter(|offset| !engine.disk.tree.space.is_of_tree(first + offset))
-                {
-                    self.reached[offset as usize / 8] |= 1 << (offset % 8);
-                }
-                Stage::Orphan(first)
+    fn after_check(&mut self) -> Stage {
+        if self.has_findings && !self.repairs {
+            Stage::Done { succeeded: false }
+        } else if self.reported.is_empty() {
+            self.after_pruning()
+        } else {
+            Stage::Visit(Purpose::Prune)
+        }
+    }
+
+    /// The log is applied only after the orphans, because a record that needs a corrupt page halts the store (M4).
+    const fn after_pruning(&mut self) -> Stage {
+        if self.has_orphans {
+            self.begin_window(0)
+        } else {
+            Stage::Apply
+        }
+    }
+
+    /// Excludes the window's free and zone pages first, because adopting rows may allocate them.
+    fn begin_orphans(&mut self, engine: &mut Engine<'_>, first: u32) -> Stage {
+        for offset in 0..WINDOW_PAGES {
+            if !engine.disk.tree.space.is_of_tree(first + offset) {
+                self.reached[offset as usize / 8] |= 1 << (offset % 8);
             }
         }
+        Stage::Orphan(first)
     }
 
     /// Starts the search for orphans among [`WINDOW_PAGES`] page numbers. One bit for every page of the
     /// store would not fit in constant memory.
     const fn begin_window(&mut self, first: u32) -> Stage {
         self.reached = [0; _];
-        Stage::Traverse(Purpose::Reach(first), Visit::Find)
+        Stage::Visit(Purpose::Reach(first))
     }
 
     /// Reads a page that is allocated but unreachable. No link says which tag or level it should have.
@@ -495,30 +516,60 @@ impl Inspection {
         }
 
         let context = engine.disk.context;
-        Ok(
-            match self.probe.check(
-                &engine.disk,
-                context.layout.page(page_no),
-                Target::Page(None, None),
-            )? {
-                Some(birth) => Stage::Adopt(
-                    Link {
-                        place: page_no,
-                        birth,
-                    },
-                    0,
-                ),
-                None => self.emit(Finding::Block(context.page_block(page_no)), Stage::Lost(page_no)),
+        let at = context.layout.page(page_no);
+        let Some(birth) = self.probe.check(&engine.disk, at, Target::Page(None, None))? else {
+            return Ok(self.emit(Finding::Block(context.page_block(page_no)), Stage::Lost(page_no)));
+        };
+        Ok(Stage::Adopt(
+            Link {
+                place: page_no,
+                birth,
             },
-        )
+            0,
+        ))
+    }
+
+    const fn report_lost_orphan(&mut self, page_no: u32) -> Stage {
+        self.lost = LostTables::ALL;
+        self.emit(ALL_KEYS, Stage::Free(page_no))
+    }
+
+    fn free_orphan(&mut self, engine: &mut Engine<'_>, page_no: u32) -> Result<Stage, Stall> {
+        engine.disk.tree.free(page_no)?;
+        Ok(self.after_orphan(engine, page_no))
     }
 
     const fn after_orphan(&mut self, engine: &Engine<'_>, page_no: u32) -> Stage {
-        match page_no + 1 {
-            next if next >= engine.disk.context.layout.pages => Stage::Apply,
-            next if next.is_multiple_of(WINDOW_PAGES) => self.begin_window(next),
-            next => Stage::Orphan(next),
+        let next = page_no + 1;
+        if next >= engine.disk.context.layout.pages {
+            Stage::Apply
+        } else if next.is_multiple_of(WINDOW_PAGES) {
+            self.begin_window(next)
+        } else {
+            Stage::Orphan(next)
         }
+    }
+
+    fn apply_log(&mut self, engine: &mut Engine<'_>) -> Result<Stage, Stall> {
+        if let Mode::Stuck(block) = engine.work.mode {
+            return Ok(self.restart(engine, block));
+        }
+        if !engine.apply_records()? {
+            return Ok(Stage::Apply);
+        }
+
+        if !self.has_findings {
+            return Ok(if engine.disk.has_short_log() {
+                Stage::Flush
+            } else {
+                Stage::Done { succeeded: true }
+            });
+        }
+        if self.lost == LostTables::NONE {
+            return Ok(Stage::BeginCheckpoint);
+        }
+        self.row_repair = Mender::new(engine.counters.clock);
+        Ok(Stage::RepairRows)
     }
 
     fn repair_rows(&mut self, engine: &mut Engine<'_>, is_mounted: IsMounted<'_>) -> Result<Stage, Stall> {
@@ -539,9 +590,59 @@ impl Inspection {
                 engine
                     .counters
                     .give_up_history(engine.disk.context.layout.has_private_values());
-                return Ok(Stage::Checkpoint { has_begun: false });
+                return Ok(Stage::BeginCheckpoint);
             }
         };
         Ok(Stage::RepairRows)
     }
+}
+
+fn require_quiescence(engine: &Engine<'_>) -> Result<(), Stall> {
+    if engine.disk.is_quiescent() {
+        Ok(())
+    } else {
+        Err(Stall::Wait)
+    }
+}
+
+fn adopt_row(engine: &mut Engine<'_>, orphan: Link, row: usize) -> Result<Stage, Stall> {
+    // Adopted rows may fill their new leaves only by half, and the store may have been full.
+    if engine.pack_if_overfull()? {
+        return Ok(Stage::Adopt(orphan, row));
+    }
+    if engine.disk.tree.adopt(orphan, row)? {
+        return Ok(Stage::Adopt(orphan, row + 1));
+    }
+
+    // The orphan is freed only after its last row is reinserted. After a power cut in between it is still
+    // allocated, so the resumed repair finds it again.
+    Ok(Stage::Free(orphan.place))
+}
+
+fn flush_log(engine: &mut Engine<'_>) -> Result<Stage, Stall> {
+    require_quiescence(engine)?;
+    if !matches!(engine.work.mode, Mode::Serving) || !engine.disk.can_free_log(engine.log_from()) {
+        return Ok(Stage::Done { succeeded: true });
+    }
+
+    engine.disk.begin_checkpoint(engine.counters, engine.log_from());
+    Ok(Stage::Flush)
+}
+
+/// One checkpoint record commits the repaired tree and clears the mark. A power cut before it resumes the
+/// repair (M6).
+fn begin_checkpoint(engine: &mut Engine<'_>) -> Result<Stage, Stall> {
+    require_quiescence(engine)?;
+
+    let disk = &mut engine.disk;
+    disk.set_under_repair(false);
+    disk.tree.space.reset_meter(None, engine.counters.revision);
+    disk.begin_checkpoint(engine.counters, disk.log.state.end);
+    Ok(Stage::AwaitCheckpoint)
+}
+
+fn await_checkpoint(engine: &mut Engine<'_>) -> Result<Stage, Stall> {
+    require_quiescence(engine)?;
+    engine.resume_after_repair();
+    Ok(Stage::Done { succeeded: true })
 }
