@@ -14,6 +14,7 @@
 
 use super::Election;
 use super::cycle::CycleStep;
+use super::inputs::Timing;
 use super::stages::VoterStage;
 use super::stages::fence_predecessors::Victim;
 use super::stages::follow::TimerKind;
@@ -36,8 +37,11 @@ const BUS_PAUSE_CYCLES: u64 = 3;
 impl Election {
     /// Enables the rules of this file. `is_power_on` is false once any run of this boot has seen a leader.
     pub(crate) const fn use_board_timing(&mut self, is_power_on: bool) {
-        self.voter.inputs.is_power_on = is_power_on;
-        self.voter.inputs.is_board = true;
+        self.voter.inputs.kind.timing = if is_power_on {
+            Timing::BoardAtPowerOn
+        } else {
+            Timing::Board
+        };
     }
 
     /// Notes the log entry of a leader that a superblock copy names.
@@ -72,16 +76,16 @@ impl Election {
 
     /// Keeps a board from reporting that it could take over.
     pub(crate) const fn set_fence_faulty(&mut self, is_faulty: bool) {
-        self.voter.inputs.is_fence_faulty = is_faulty;
+        self.voter.inputs.fitness.is_fence_faulty = is_faulty;
     }
 
     pub(crate) const fn is_fence_faulty(&self) -> bool {
-        self.voter.inputs.is_fence_faulty
+        self.voter.inputs.fitness.is_fence_faulty
     }
 
     /// Makes a leader read the region, and overwrite one block that counts as damaged (R10).
     pub(crate) fn repair_region(&mut self, now: Instant) {
-        self.voter.inputs.repairs_region = self.elected().is_some();
+        self.voter.repairs_region = self.elected().is_some();
         self.check_leadership(now);
     }
 
@@ -110,8 +114,8 @@ impl Election {
     pub(crate) fn leave_bus_to_peer(&mut self, now: Instant) {
         let voter = &self.voter;
         if let (VoterStage::Follow(timer), CycleStep::Pause(until)) = (&self.stage, &mut self.step)
-            && voter.inputs.is_board
-            && voter.inputs.wanted
+            && voter.inputs.kind.is_board()
+            && voter.inputs.membership.wanted
             && voter.seen.quorum_count() == 1
             && voter.published.void_to_erase.is_none()
             && (timer.kind == TimerKind::StandsBack || voter.seen.rival().is_some())
@@ -127,7 +131,7 @@ impl Voter {
     /// Remembers another run's leader that has this board's fence parameter, unless that is all zeros.
     pub(super) fn note_named(&mut self, entry: &PackedEntry) {
         let leader = entry.ballot();
-        if self.inputs.is_board
+        if self.inputs.kind.is_board()
             && leader.rid != self.config.rid
             && entry.has_fence_param(&self.settings.fence_param)
             && !entry.has_fence_param(&FenceParam::default())
@@ -140,7 +144,7 @@ impl Voter {
     /// Whether this voter skips its first election timer. An elector takes part only once it knows that
     /// nobody leads, and on a board's bus that timer takes seconds.
     pub(super) const fn is_board_elector(&self) -> bool {
-        self.inputs.is_board && self.inputs.has_heartbeat
+        self.inputs.kind.is_board() && self.inputs.kind.has_heartbeat
     }
 
     /// After a power-on, the board with the highest ballot goes first, because any other would have to fence it.
@@ -152,8 +156,8 @@ impl Voter {
         waited: Duration,
         election_timeout: Duration,
     ) -> Option<bool> {
-        if !self.inputs.is_power_on
-            || self.inputs.admitted
+        if self.inputs.kind.timing != Timing::BoardAtPowerOn
+            || self.inputs.membership.admitted
             || !self.settings.can_fence
             || self.seen.has_seats()
         {
@@ -180,7 +184,7 @@ impl Voter {
     /// Whether this winner depends on a fence that keeps failing or hangs, while no other voter could try
     /// instead. That may last until an operator comes, so it then writes only once per retry.
     pub(super) fn is_blocked_alone(&self, now: Instant) -> bool {
-        self.inputs.is_board
+        self.inputs.kind.is_board()
             && !self.has_active_peer(now)
             && self
                 .victims

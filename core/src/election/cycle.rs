@@ -5,16 +5,13 @@
 //!
 //! A write that fails may still land for W (`write_time_max`), so no region write follows it until then (R2).
 //!
-//! The steps begin in `begin`, become requests in `poll_disk`, and end in `handle_disk`. `Voter::pause` then
-//! decides when the next cycle begins. A block that lists a ballot is a *carrier* of it.
+//! A cycle starts in `begin`. Each [`CycleStep`] that is due becomes a request in `poll_disk`, and ends in
+//! `handle_disk`. `pacing` decides when the next cycle begins. A block that lists a ballot is a *carrier*
+//! of it.
 
-use crate::bounds::{
-    ACTIVITY_WINDOW, BELL_INTERVAL, BLOCK_BYTES, COLLECT_AGE_MAX, CYCLE_PAUSE, FENCE_RETRY_PAUSE,
-    HELPERS_MAX, LONE_VOTER_PAUSE_MAX, MUCH_SLOWER, REGION_BLOCKS, RETRY_PAUSE, STANDBY_PAUSE,
-};
+use crate::bounds::{BELL_INTERVAL, BLOCK_BYTES, COLLECT_AGE_MAX, RETRY_PAUSE};
 use crate::election::rules::seal::Blocks;
-use crate::election::rules::votes::{CYCLES_MAX, Peer};
-use crate::format::ids::{Ballot, BlockNo};
+use crate::format::ids::BlockNo;
 use crate::format::{BlockError, Doorbell};
 use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{Event, Fault};
@@ -26,9 +23,6 @@ use super::Election;
 use super::region_reader::CollectProgress;
 use super::stages::{Next, Transition, VoterStage};
 use super::voter::Voter;
-
-/// A lone voter pauses for the time that it has waited so far, divided by this.
-const LONE_PAUSE_DIVISOR: u64 = 64;
 
 /// The disk operation that is due or in flight. At most one write is outstanding, and the next one is
 /// based on a collect or probe that began after it completed (R2).
@@ -114,7 +108,7 @@ impl Election {
         self.take_step(now, *next);
     }
 
-    /// Turns a stage's decision into the next disk operation. A vote needs an unused collect first (R2).
+    /// Turns a stage's decision into the next disk operation.
     fn take_step(&mut self, now: Instant, next: Next) {
         match next {
             // Pauses shrink to zero just before a clock may wrap. A stop does no I/O between its pauses,
@@ -125,16 +119,25 @@ impl Election {
             Next::ReadSuper => self.step = CycleStep::SuperDue { after: false },
             Next::ReadSuperAgain => self.step = CycleStep::SuperDue { after: true },
             Next::Collect => self.begin_collect(now),
-            // The two guarded `Vote` arms must stay in this order, and before the unguarded one.
-            Next::Vote if self.voter.seen.may_write => match self.choose_block() {
-                Some(index) => self.step = CycleStep::WriteDue(index),
-                None => self.pause(now, RETRY_PAUSE),
-            },
-            Next::Vote if now >= self.no_writes_until => self.begin_collect(now),
-            // Only a leader gets here with a vote. While it may not write, it still polls the doorbell.
-            Next::Vote | Next::ReadBell => self.step = CycleStep::BellDue,
+            Next::Vote => self.begin_vote(now),
+            Next::ReadBell => self.step = CycleStep::BellDue,
             Next::Update => self.step = CycleStep::SuperWrite,
             Next::Claimed => self.pause(now, Duration::ZERO),
+        }
+    }
+
+    /// A write needs an unused collect, which began after any failed write could land (R2).
+    fn begin_vote(&mut self, now: Instant) {
+        if self.voter.seen.may_write {
+            match self.choose_block() {
+                Some(index) => self.step = CycleStep::WriteDue(index),
+                None => self.pause(now, RETRY_PAUSE),
+            }
+        } else if now >= self.no_writes_until {
+            self.begin_collect(now);
+        } else {
+            // Only a leader gets here. While it may not write, it still polls the doorbell.
+            self.step = CycleStep::BellDue;
         }
     }
 
@@ -153,38 +156,56 @@ impl Election {
     /// Begins the work that is due after a pause.
     fn begin(&mut self, now: Instant) {
         self.cycle_began = now;
-        let wanted = self.voter.inputs.wanted;
-        let has_outage = self.has_outage();
+        self.enter_or_leave(now);
+
+        let transition = if self.voter.skips_superblock(now, &self.stage) {
+            if let Some(index) = self.block_to_probe(now) {
+                self.step = CycleStep::ProbeDue(index);
+                return;
+            }
+            (None, Next::Collect)
+        } else {
+            self.first_step(now)
+        };
+        self.apply_transition(now, &transition);
+    }
+
+    /// Enters the election if this voter is wanted. Normally its stage leaves it again, after a collect.
+    fn enter_or_leave(&mut self, now: Instant) {
         let voter = &mut self.voter;
-        if matches!(self.stage, VoterStage::Off) && wanted {
-            self.stage = VoterStage::enter(now, voter);
+        if voter.inputs.membership.wanted {
+            if matches!(self.stage, VoterStage::Off) {
+                self.stage = VoterStage::enter(now, voter);
+            }
+            return;
         }
 
         // With no ballot to void, leave even if the device is unreadable or the log is full.
-        let stuck = voter.disk_failing || voter.seen.overflow.is_partial;
-        if stuck && !wanted && self.stage.ballot().is_none() && !voter.published.void_due {
+        let is_stuck = voter.disk_failing || voter.seen.overflow.is_partial;
+        if is_stuck && self.stage.ballot().is_none() && !voter.published.void_due {
             self.stage = VoterStage::Off;
         }
+    }
 
-        let transition = match &mut self.stage {
+    /// How the present stage begins a cycle.
+    fn first_step(&mut self, now: Instant) -> Transition {
+        let has_outage = self.has_outage();
+        let voter = &mut self.voter;
+        match &mut self.stage {
             VoterStage::Off | VoterStage::Abandoned(_) => (None, Next::Sleep),
-            VoterStage::Lead(_) if has_outage => (None, Next::ReadSuper),
-            VoterStage::Lead(lead) => (None, lead.next_check(now, &mut self.voter)),
-            VoterStage::Stop(stop) => stop.next_try(now, &mut self.voter),
-            stage if self.voter.skips_superblock(now, stage) => match self.block_to_probe(now) {
-                Some(index) => return self.step = CycleStep::ProbeDue(index),
-                None => (None, Next::Collect),
-            },
+            VoterStage::Lead(lead) if !has_outage => (None, lead.next_check(now, voter)),
+            VoterStage::Stop(stop) => stop.next_try(now, voter),
             // The seal has shown all predecessors, so the claim needs no further collect. A lease counts
             // from the latest collect, which must therefore have completed.
             VoterStage::Silence(silence)
-                if wanted && silence.is_over(&self.voter) && self.voter.seen.seal.has_completed() =>
+                if voter.inputs.membership.wanted
+                    && silence.is_over(voter)
+                    && voter.seen.seal.has_completed() =>
             {
-                silence.advance(now, &mut self.voter)
+                silence.advance(now, voter)
             }
             _ => (None, Next::ReadSuper),
-        };
-        self.apply_transition(now, &transition);
+        }
     }
 
     /// Begins a read of the whole region, and resets what the last one has found.
@@ -244,23 +265,7 @@ impl Election {
                 self.step = CycleStep::Probe(id, index);
                 Some(read_request(id, self.voter.seen.region_block(index)?, 1, limit))
             }
-            // This voter was frozen since its collect, and may have lost its voter slot. It collects again,
-            // because only a limited number of voters may write (A5).
-            CycleStep::WriteDue(_) if now.since(self.voter.seen.collect_began) >= COLLECT_AGE_MAX => {
-                self.voter.seen.may_write = false;
-                self.voter.seen.seal.fail();
-                self.pause(now, Duration::ZERO);
-                None
-            }
-            CycleStep::WriteDue(index) => {
-                let is_merged = self.voter.seen.writable().has(index);
-                assert!(is_merged, "R12: a write keeps all entries of its block");
-                let id = self.ids.next_id();
-                let first = self.encode_vote(index, &mut buffer[..BLOCK_BYTES])?;
-                self.voter.seen.may_write = safety::left_out(Rule::OneWrite);
-                self.step = CycleStep::Write(id);
-                Some(write_request(id, first, limit))
-            }
+            CycleStep::WriteDue(index) => self.request_vote(now, index, buffer),
             CycleStep::RingDue => {
                 let id = self.ids.next_id();
                 let first = self.encode_ring(self.promises(supers), &mut buffer[..BLOCK_BYTES])?;
@@ -283,6 +288,27 @@ impl Election {
         request
     }
 
+    /// The write of this voter's state to the region block `index`.
+    fn request_vote(&mut self, now: Instant, index: usize, buffer: &mut [u8]) -> Option<DiskRequest> {
+        // This voter was frozen since its collect, and may have lost its voter slot. It collects again,
+        // because only a limited number of voters may write (A5).
+        if now.since(self.voter.seen.collect_began) >= COLLECT_AGE_MAX {
+            self.voter.seen.may_write = false;
+            self.voter.seen.seal.fail();
+            self.pause(now, Duration::ZERO);
+            return None;
+        }
+
+        let is_merged = self.voter.seen.writable().has(index);
+        assert!(is_merged, "R12: a write keeps all entries of its block");
+
+        let id = self.ids.next_id();
+        let first = self.encode_vote(index, &mut buffer[..BLOCK_BYTES])?;
+        self.voter.seen.may_write = safety::left_out(Rule::OneWrite);
+        self.step = CycleStep::Write(id);
+        Some(write_request(id, first, self.voter.config.write_time_max))
+    }
+
     /// Handles the outcome of a disk request.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn handle_disk(&mut self, now: Instant, supers: &mut SuperStore, id: IoId, outcome: DiskOutcome<'_>) {
@@ -302,16 +328,8 @@ impl Election {
                 }
             }
             CycleStep::Probe(issued, index) if issued == id => self.probed(now, index, outcome),
-            CycleStep::Write(issued) if issued == id => self.write_ended(now, outcome, took, false),
-            CycleStep::Ring(issued) if issued == id && self.has_outage() => {
-                // Safety does not depend on the doorbell, so the next check need not wait for W.
-                self.pause(now, BELL_INTERVAL);
-                match outcome.write_error() {
-                    Some(_) => self.note_unwritable(now),
-                    None => self.doorbell_written(now),
-                }
-            }
-            CycleStep::Ring(issued) if issued == id => self.write_ended(now, outcome, took, true),
+            CycleStep::Write(issued) if issued == id => self.vote_ended(now, outcome, took),
+            CycleStep::Ring(issued) if issued == id => self.ring_ended(now, outcome, took),
             CycleStep::Bell(issued) if issued == id => {
                 self.voter.latency.io_took(now, took);
                 self.bell_read(now, outcome);
@@ -361,7 +379,7 @@ impl Election {
     fn choose_block(&mut self) -> Option<usize> {
         let tolerated = self.voter.damage_tolerated();
         // A clear top bit makes the choice prefer a damaged block.
-        let random = self.voter.random() >> u8::from(core::mem::take(&mut self.voter.inputs.repairs_region));
+        let random = self.voter.random() >> u8::from(core::mem::take(&mut self.voter.repairs_region));
         let spreads_void = self.voter.has_void_to_overwrite();
         let seal = &self.voter.seen.seal;
         let writable = self.voter.seen.writable();
@@ -396,54 +414,74 @@ impl Election {
         writable.has(index).then_some(index).or(writable.nth(0))
     }
 
-    /// Handles the end of a write to the region, or to the doorbell if `is_ring`, and plans the next step.
-    fn write_ended(&mut self, now: Instant, outcome: DiskOutcome<'_>, took: Duration, is_ring: bool) {
+    /// Handles the end of a write to the region, and plans the next step.
+    fn vote_ended(&mut self, now: Instant, outcome: DiskOutcome<'_>, took: Duration) {
+        let published_cycle = self.measure_write(now, took);
         let voter = &mut self.voter;
-        // Taken before this write changes the estimate, because other voters know only the published value.
-        let published_cycle = voter.latency.cycle();
-        voter.latency.io_took(now, took);
-
         if let Some(error) = outcome.write_error() {
-            let at = if is_ring {
-                voter.seen.volume.map(|volume| volume.doorbell)
-            } else {
-                let index = voter.seen.seal.refuse();
-                voter.seen.region_block(index)
-            };
+            let index = voter.seen.seal.refuse();
+            let at = voter.seen.region_block(index);
             return self.write_failed(now, at.unwrap_or_default(), error);
         }
 
-        if is_ring {
-            self.stage.has_rung(now);
+        if let VoterStage::Lead(lead) = &mut self.stage {
+            lead.plan_refresh(now, voter);
+        }
+        // Timeouts must allow for a collect, so a cycle with a probe is not measured.
+        if voter.seen.collect_began >= self.cycle_began {
+            voter.latency.cycle_took(now.since(self.cycle_began));
+        }
+        voter.published.void_due = false;
+        voter.published.wrote = true;
+        self.no_writes_until = Instant(0);
+
+        if self.stage.wants_to_ring(now, voter) {
+            self.step = CycleStep::RingDue;
         } else {
-            if let VoterStage::Lead(lead) = &mut self.stage {
-                lead.plan_refresh(now, voter);
-            }
-            // Timeouts must allow for a collect, so a cycle with a probe is not measured.
-            if voter.seen.collect_began >= self.cycle_began {
-                voter.latency.cycle_took(now.since(self.cycle_began));
-            }
-            voter.published.void_due = false;
-            voter.published.wrote = true;
-            self.no_writes_until = Instant(0);
+            self.end_cycle(now, published_cycle);
+        }
+    }
+
+    /// Handles the end of a write to the doorbell, and plans the next step.
+    fn ring_ended(&mut self, now: Instant, outcome: DiskOutcome<'_>, took: Duration) {
+        if self.has_outage() {
+            // Safety does not depend on the doorbell, so the next check need not wait for W.
+            self.pause(now, BELL_INTERVAL);
+            return match outcome.write_error() {
+                Some(_) => self.note_unwritable(now),
+                None => self.doorbell_written(now),
+            };
         }
 
-        match &self.stage {
-            VoterStage::Lead(lead) if voter.inputs.facts.serving => {
-                let next = lead.wrote(now, voter);
-                self.take_step(now, next);
-            }
-            stage @ VoterStage::Lead(lead) => {
-                let pause = lead.pause_for_server(now, published_cycle, voter);
-                let pause = pause.max(voter.pause(now, stage));
-                self.take_step(now, Next::Pause(pause));
-            }
-            stage if !is_ring && stage.wants_to_ring(now, voter) => self.step = CycleStep::RingDue,
-            stage => {
-                let pause = voter.pause(now, stage);
-                self.take_step(now, Next::Pause(pause));
-            }
+        let published_cycle = self.measure_write(now, took);
+        if let Some(error) = outcome.write_error() {
+            let at = self.voter.seen.volume.map(|volume| volume.doorbell);
+            return self.write_failed(now, at.unwrap_or_default(), error);
         }
+
+        self.stage.has_rung(now);
+        self.end_cycle(now, published_cycle);
+    }
+
+    /// Adds a write to the measured times. Returns the cycle time from before, because other voters know only that.
+    fn measure_write(&mut self, now: Instant, took: Duration) -> Duration {
+        let published_cycle = self.voter.latency.cycle();
+        self.voter.latency.io_took(now, took);
+        published_cycle
+    }
+
+    /// Plans what follows the last write of a cycle.
+    fn end_cycle(&mut self, now: Instant, published_cycle: Duration) {
+        let voter = &mut self.voter;
+        let next = match &self.stage {
+            VoterStage::Lead(lead) if voter.inputs.server.facts.serving => lead.wrote(now, voter),
+            VoterStage::Lead(lead) => {
+                let for_server = lead.pause_for_server(now, published_cycle, voter);
+                Next::Pause(for_server.max(voter.pause(now, &self.stage)))
+            }
+            stage => Next::Pause(voter.pause(now, stage)),
+        };
+        self.take_step(now, next);
     }
 
     /// The time after which a write that has just failed cannot land. W counts from now, because
@@ -565,110 +603,5 @@ impl Voter {
         let is_listed = writes_left > 0 && self.seen.seal.carriers().count() > 0;
         self.published.void_to_erase = is_listed.then_some((ballot, writes_left));
         is_listed
-    }
-
-    /// Whether this voter helps to seal another's ballot. Many helpers would overload the disk.
-    fn helps_to_seal(&self, now: Instant) -> bool {
-        let rival = self.seen.rival();
-        rival.is_some_and(|rival| !self.seen.is_sealed_elsewhere(rival)) && self.has_few_peers(now)
-    }
-
-    /// Whether the next cycle skips the superblock, which is read after the seal anyway (R6). One
-    /// cycle in 64 still reads it, and so does the cycle after a failure. Only there does a
-    /// candidate learn that `silent_up_to` covers its ballot, so that its seal cannot succeed.
-    fn skips_superblock(&self, now: Instant, stage: &VoterStage) -> bool {
-        let seals = match stage {
-            VoterStage::Candidate(_) | VoterStage::Seal(_) => true,
-            VoterStage::Follow(_) => self.helps_to_seal(now),
-            VoterStage::PreVote(ask) => ask.expects_votes(now, self),
-            _ => false,
-        };
-        let due = self.published.write_nr.0.is_multiple_of(REGION_BLOCKS as u64);
-        // The entry that overflows the log may be that of the superblock.
-        seals && !due && self.seen.seal.has_completed() && !self.seen.overflow.is_partial
-    }
-
-    /// The cycle time of a much slower voter that is sealing its ballot. A seal needs blocks that
-    /// stay the same between two collects, so frequent writes would prevent it.
-    fn slow_sealer(&self, now: Instant) -> Option<Duration> {
-        let lately = now.back(ACTIVITY_WINDOW);
-        let seals = |peer: &&Peer| peer.takes_part(lately) && peer.taking_over().is_some() && !peer.sealed();
-        let cycles = self.seen.peers.iter().filter(seals).map(Peer::cycle);
-        let slowest = cycles.fold(Duration::ZERO, Duration::max);
-        (slowest > self.latency.cycle().times(MUCH_SLOWER)).then_some(slowest)
-    }
-
-    /// Whether the active voters are too few to overload the disk.
-    fn has_few_peers(&self, now: Instant) -> bool {
-        self.seen.peers.count_active(self.recently(now)) <= HELPERS_MAX
-    }
-
-    /// The pause between two cycles. It is zero during an election, and long for a lone voter.
-    fn pause(&mut self, now: Instant, stage: &VoterStage) -> Duration {
-        let short = CYCLE_PAUSE + CYCLE_PAUSE.drawn(self.random());
-
-        if let (None, Some(cycle)) = (stage.ballot(), self.slow_sealer(now)) {
-            // Writes help the ballot to spread. After that they only disturb the seal.
-            let has_spread =
-                self.seen.seal.carriers().count() >= self.seen.seal_blocks() + self.seen.voters_max();
-            return cycle
-                .min(if has_spread { CYCLES_MAX } else { ACTIVITY_WINDOW })
-                .max(short);
-        }
-
-        let lone_pause =
-            |since| Duration(now.since(since).0 / LONE_PAUSE_DIVISOR).clamp(short, LONE_VOTER_PAUSE_MAX);
-        // The first matching arm decides, so each stage's special cases precede its general one.
-        match stage {
-            // The claim may have to wait until a failed superblock write can no longer land.
-            VoterStage::Claim(_) if self.failed_writes.may_outdate_reading() => short,
-            // The seal is complete, but the candidate may go no further until the leader's death is
-            // confirmed.
-            VoterStage::Seal(_)
-                if self.inputs.holds_back
-                    && Ballot::same(&self.seen.seal.target(), &stage.ballot())
-                    && self.seen.seal.is_sealed() =>
-            {
-                if self.has_active_peer(now) {
-                    short
-                } else {
-                    ACTIVITY_WINDOW
-                }
-            }
-            // A failover waits for these steps.
-            VoterStage::Seal(_) | VoterStage::Claim(_) => Duration::ZERO,
-            VoterStage::Silence(silence) if silence.is_over(self) => Duration::ZERO,
-            // A blocked fence may last until an operator comes, so write only once per attempt.
-            VoterStage::Silence(_) | VoterStage::Withdraw(_) if self.is_blocked_alone(now) => {
-                FENCE_RETRY_PAUSE
-            }
-            VoterStage::Stop(_) => RETRY_PAUSE,
-            VoterStage::Follow(timer) if self.helps_to_seal(now) || self.awaits_hand_over(now, *timer) => {
-                Duration::ZERO
-            }
-            // Votes are due, so read them at once, unless so many voters would overload the disk.
-            VoterStage::Candidate(_) if self.has_few_peers(now) => Duration::ZERO,
-            VoterStage::PreVote(ask) if ask.expects_votes(now, self) && self.has_few_peers(now) => {
-                Duration::ZERO
-            }
-            VoterStage::PreVote(ask) => {
-                let pause = if ask.is_standing_by(now, self) {
-                    STANDBY_PAUSE
-                } else if !ask.is_alone(now, self) {
-                    short
-                } else if ask.awaits_only_the_leader(now, self) {
-                    LONE_VOTER_PAUSE_MAX
-                } else {
-                    lone_pause(ask.since)
-                };
-                // No pause may delay the moment at which the leader counts as dead.
-                pause.min(ask.until_dead(now, self))
-            }
-            // A lone follower may wait for a long time. A departing voter hurries to void its ballot.
-            VoterStage::Follow(timer) if self.inputs.wanted && !self.has_active_peer(now) => {
-                lone_pause(timer.since)
-            }
-            _ => short,
-        }
     }
 }

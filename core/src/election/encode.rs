@@ -55,7 +55,7 @@ impl Election {
             won,
             sealed: won && stage.is_sealed(),
             // A leader sets this flag only to ask a reachable voter to take over.
-            unreachable: voter.inputs.is_cut_off
+            unreachable: voter.inputs.fitness.is_cut_off
                 || (voter.yielded.was_alone() && !matches!(stage, VoterStage::Lead(_))),
             doublings: voter.yielded.next_doublings(voter.seen.collect_began),
             round,

@@ -18,7 +18,7 @@ impl Election {
         let acts = match &self.stage {
             VoterStage::Lead(_) => !self.has_outage(),
             // Once the server is off, only the clean stop is left to write.
-            VoterStage::Stop(_) => !self.voter.inputs.server_off,
+            VoterStage::Stop(_) => !self.voter.inputs.server.is_off,
             _ => false,
         };
         let ballot = self.stage.ballot()?;

@@ -5,18 +5,22 @@
 //! winner *seals* its ballot (writes it to so many blocks that every later collect sees it), *silences*
 //! its predecessors (makes sure that they write no more), and *claims* the superblock.
 //!
-//! Start with `cycle`, which orders the I/O, and `stages`, which decides what to do next. [`rules`] has
-//! the pure decisions on which safety depends, and [`crate::safety`] explains the rule numbers.
+//! Start with `cycle`, which orders the I/O, and `stages`, which decides what to do next. `inputs` has what
+//! the node tells them, and `voter` what they share. [`rules`] has the pure decisions on which safety depends,
+//! and [`crate::safety`] explains the rule numbers.
 
+mod backoff;
 mod board;
 mod cycle;
 mod disk_watch;
 mod encode;
 mod failed_writes;
+mod inputs;
 mod lease;
 mod observed;
 mod outage;
 mod overflow;
+mod pacing;
 mod probe;
 mod purge;
 mod region_reader;
@@ -28,7 +32,7 @@ mod voter;
 #[cfg(test)]
 mod tests;
 
-use crate::bounds::{ALARM_INTERVAL, DEAD_AFTER_MIN, Limits};
+use crate::bounds::{DEAD_AFTER_MIN, Limits};
 use crate::format::ids::{Ballot, Rid};
 use crate::platform::config::{BaseConfig, Config, VoterConfig};
 use crate::platform::detection::PeerSignal;
@@ -40,6 +44,7 @@ use crate::superblock::SuperStore;
 
 use cycle::CycleStep;
 use disk_watch::DiskWatch;
+use inputs::Eviction;
 pub(crate) use outage::PROMISE;
 #[doc(hidden)]
 pub use outage::Pairing;
@@ -149,23 +154,23 @@ impl Election {
     /// how it lost its last server.
     pub fn set_wanted(&mut self, now: Instant, wanted: bool, lost: Option<Lost>) {
         let inputs = &mut self.voter.inputs;
-        if (inputs.wanted, inputs.lost) != (wanted, lost) {
-            inputs.wanted = wanted;
-            inputs.lost = lost;
+        if (inputs.membership.wanted, inputs.leader.lost) != (wanted, lost) {
+            inputs.membership.wanted = wanted;
+            inputs.leader.lost = lost;
             self.wake(now);
         }
     }
 
     /// Sets whether a server has admitted this voter, which then skips the wait before its first write (A5).
     pub const fn set_admitted(&mut self, admitted: bool) {
-        self.voter.inputs.admitted = admitted;
+        self.voter.inputs.membership.admitted = admitted;
     }
 
     /// Lets this voter become a candidate on a volume without a fence, where only the holders of its two
     /// *seats* (leader slots) may lead.
     #[cfg(all(feature = "store", feature = "voter"))]
     pub(crate) const fn use_seat(&mut self) {
-        self.voter.inputs.may_use_seat = true;
+        self.voter.inputs.membership.may_use_seat = true;
     }
 
     /// Makes this voter's next ballot exceed `term`. Does nothing while it has one.
@@ -180,7 +185,7 @@ impl Election {
     /// Declares that leaders write a heartbeat. A candidate gives up when the heartbeat resumes, so it
     /// need not ring the doorbell for its predecessors. A failed ring would block its writes for W.
     pub(crate) const fn rely_on_heartbeat(&mut self) {
-        self.voter.inputs.has_heartbeat = true;
+        self.voter.inputs.kind.has_heartbeat = true;
     }
 
     /// Makes a leader read the superblock and the region at once.
@@ -193,7 +198,7 @@ impl Election {
 
     /// Sets how soon this voter becomes a candidate.
     pub(crate) fn set_eagerness(&mut self, eagerness: Eagerness) {
-        let before = core::mem::replace(&mut self.voter.inputs.eagerness, eagerness);
+        let before = core::mem::replace(&mut self.voter.inputs.fitness.requested, eagerness);
         if eagerness == Eagerness::Invited && before != eagerness {
             self.voter.holdoff.end();
         }
@@ -202,13 +207,13 @@ impl Election {
     /// See [`Mount::presume_leader_alive`](crate::mount::Mount::presume_leader_alive).
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) const fn presume_leader_alive(&mut self, until: Instant) {
-        self.voter.inputs.patient_until = until;
+        self.voter.inputs.leader.patient_until = until;
     }
 
     /// Sets whether the platform knows that other hosts cannot reach this one.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) fn set_cut_off(&mut self, now: Instant, is_cut_off: bool) {
-        self.voter.inputs.is_cut_off = is_cut_off;
+        self.voter.inputs.fitness.is_cut_off = is_cut_off;
         if !is_cut_off {
             // Earlier defeats say nothing about the network as it is now.
             self.voter.yielded.reached_others();
@@ -223,24 +228,19 @@ impl Election {
         self.wake(now);
     }
 
-    /// Handles the level of the peer signal, and returns whether it raises an alarm or reports a stop. Only a
-    /// change from alive does, so a stuck signal has no effect.
+    /// Handles the level of the peer signal, and returns whether it raises an alarm or reports a stop.
     pub(crate) fn set_peer_signal(&mut self, now: Instant, signal: PeerSignal) -> bool {
-        let inputs = &mut self.voter.inputs;
-        inputs.peer_was_alive |= matches!(signal, PeerSignal::Alive | PeerSignal::Pulsing);
+        let leader = &mut self.voter.inputs.leader;
+        let has_fallen = leader.update_signal(signal);
         // One loose wire cannot fake a stop, so stops are not spaced out.
         if signal == PeerSignal::Stopped {
-            inputs.patient_until = Instant(0);
-            return core::mem::take(&mut inputs.peer_was_alive);
+            leader.patient_until = Instant(0);
+            return has_fallen;
         }
-        let has_fallen = signal == PeerSignal::Down && core::mem::take(&mut inputs.peer_was_alive);
 
-        // Alarms are spaced out, so that a loose wire cannot cause one election after another.
-        // Zero means that there has been no alarm yet.
-        let is_armed = inputs.alarm_until == Instant(0) || now.since(inputs.alarm_until) >= ALARM_INTERVAL;
-        let raises = has_fallen && is_armed && !self.stage.has_won();
+        let raises = has_fallen && leader.may_raise_alarm(now) && !self.stage.has_won();
         if raises {
-            self.voter.inputs.alarm_until = self.alarm_end(now);
+            self.voter.inputs.leader.alarm_until = self.alarm_end(now);
             self.wake(now);
         }
         raises
@@ -248,7 +248,7 @@ impl Election {
 
     /// Sets whether a candidate must neither fence nor make the leader yield.
     pub(crate) fn hold_back(&mut self, now: Instant, holds_back: bool) {
-        if core::mem::replace(&mut self.voter.inputs.holds_back, holds_back) != holds_back {
+        if core::mem::replace(&mut self.voter.inputs.leader.holds_back, holds_back) != holds_back {
             self.wake(now);
         }
     }
@@ -258,7 +258,7 @@ impl Election {
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) fn is_alarmed(&self, now: Instant, heard: Instant) -> bool {
         // An alarm raised at `heard` would end no later than this one, so the response preceded it.
-        self.voter.is_alarmed(now) && self.alarm_end(heard) <= self.voter.inputs.alarm_until
+        self.voter.is_alarmed(now) && self.alarm_end(heard) <= self.voter.inputs.leader.alarm_until
     }
 
     /// When an alarm expires. Normal failure detection has noticed a real failure by then.
@@ -276,28 +276,24 @@ impl Election {
     /// never becomes a candidate.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) const fn set_disk_is_clone(&mut self, disk_is_clone: bool) {
-        self.voter.inputs.disk_is_clone = disk_is_clone;
+        self.voter.inputs.fitness.disk_is_clone = disk_is_clone;
     }
 
     /// Lets other voters go first, so that two that cannot serve do not hand over to each other forever.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) const fn set_cannot_serve(&mut self, cannot_serve: bool) {
-        self.voter.inputs.cannot_serve = cannot_serve;
+        self.voter.inputs.fitness.cannot_serve = cannot_serve;
     }
 
     /// Whether this voter would become a candidate if there were no leader, is not cut off, and can fence.
     pub(crate) fn is_willing(&self, now: Instant) -> bool {
-        let voter = &self.voter;
-        voter.eagerness() != Eagerness::Unwilling
-            && !voter.inputs.is_cut_off
-            && !voter.inputs.is_fence_faulty
-            && voter.holdoff.is_over(now)
+        self.voter.inputs.fitness.can_take_over() && self.voter.holdoff.is_over(now)
     }
 
     /// Whether [`use_seat`](Self::use_seat) was called.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) const fn may_use_seat(&self) -> bool {
-        self.voter.inputs.may_use_seat
+        self.voter.inputs.membership.may_use_seat
     }
 
     /// This node has reached another host's server, so the voter count of its last leadership is obsolete.
@@ -313,7 +309,7 @@ impl Election {
 
     /// Updates the state of the server that runs under this node's ballot.
     pub(crate) fn set_facts(&mut self, now: Instant, facts: LeaderFacts) {
-        let before = core::mem::replace(&mut self.voter.inputs.facts, facts);
+        let before = core::mem::replace(&mut self.voter.inputs.server.facts, facts);
         if let (true, false, VoterStage::Lead(lead)) = (facts.serving, before.serving, &mut self.stage) {
             lead.begin_to_serve(now, &self.voter);
         }
@@ -327,7 +323,7 @@ impl Election {
         if off {
             self.wake(now);
         }
-        self.voter.inputs.server_off = off;
+        self.voter.inputs.server.is_off = off;
     }
 
     /// The ballot under which the server should run.
@@ -413,7 +409,7 @@ impl Election {
 
     /// Ends any candidacy or leadership, because this node leaves.
     pub(crate) fn leave(&mut self, now: Instant) {
-        self.voter.inputs.is_leaving = true;
+        self.voter.inputs.membership.is_leaving = true;
         self.set_wanted(now, false, None);
         self.resign(now);
     }
@@ -509,16 +505,25 @@ impl Election {
     /// This voter has read in the client table that it was evicted.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) const fn note_eviction(&mut self) {
-        self.voter.inputs.is_evicted = true;
+        let eviction = &mut self.voter.inputs.membership.eviction;
+        if matches!(eviction, Eviction::None) {
+            *eviction = Eviction::Noted;
+        }
     }
 
     /// Whether this evicted voter should remount now; true only once. After a recent yield it waits,
     /// because a new mount would forget the yield, and depose the leader again.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) fn take_eviction(&mut self, now: Instant) -> bool {
-        let voter = &mut self.voter;
-        let is_due = voter.inputs.is_evicted && (voter.skips_candidacy || voter.yielded.is_stable(now));
-        voter.inputs.is_evicted &= !is_due;
+        let eviction = &mut self.voter.inputs.membership.eviction;
+        let is_due = match eviction {
+            Eviction::None => false,
+            Eviction::Noted => self.voter.yielded.is_stable(now),
+            Eviction::PreventsCandidacy => true,
+        };
+        if is_due {
+            *eviction = Eviction::None;
+        }
         is_due
     }
 

@@ -101,7 +101,7 @@ impl MediumWatch {
 
 impl Election {
     pub(crate) fn set_pairing(&mut self, now: Instant, pairing: Pairing) {
-        self.voter.inputs.pairing = pairing;
+        self.voter.inputs.membership.pairing = pairing;
         if pairing.is_disk_lost {
             self.begin_outage(now);
         }
@@ -111,7 +111,7 @@ impl Election {
     pub(crate) fn promises(&self, supers: &SuperStore) -> bool {
         let leader = supers.view().and_then(SuperView::live_server);
         self.voter.fences_first()
-            && !self.voter.inputs.is_fence_faulty
+            && !self.voter.inputs.fitness.is_fence_faulty
             && !leader.is_some_and(|leader| self.is_namesake(leader))
     }
 
@@ -194,8 +194,8 @@ impl Election {
 
     /// The leader may be in an outage, and within a request that has yet to time out.
     pub(super) fn give_leader_time(&mut self, now: Instant) {
-        if self.voter.inputs.pairing.has_peer {
-            self.voter.inputs.patient_until = self.write_expiry(now) + PATIENCE_MARGIN;
+        if self.voter.inputs.membership.pairing.has_peer {
+            self.voter.inputs.leader.patient_until = self.write_expiry(now) + PATIENCE_MARGIN;
         }
     }
 
@@ -217,7 +217,7 @@ impl Election {
         }
 
         // A successor would wait for a lease instead of fencing.
-        let pairing = self.voter.inputs.pairing;
+        let pairing = self.voter.inputs.membership.pairing;
         let is_qualified = pairing.may_work_on
             && self.voter.fences_first()
             && !self.has_lease()
@@ -247,7 +247,7 @@ impl Election {
     /// Replaces the step after a collect that still shows this node as the leader.
     pub(super) fn continue_check(&mut self, now: Instant) {
         self.voter.medium.outage = Some(Outage::Writing);
-        if self.voter.inputs.has_heartbeat {
+        if self.voter.inputs.kind.has_heartbeat {
             // The next beat is the write, because either doorbell will do.
             self.pause(now, BELL_INTERVAL);
         } else {
@@ -262,7 +262,7 @@ impl Election {
         }
 
         self.drop_outage();
-        if !self.voter.inputs.has_heartbeat || !safety::keeps_ballot() {
+        if !self.voter.inputs.kind.has_heartbeat || !safety::keeps_ballot() {
             self.stop_leading(now);
         }
     }
@@ -271,6 +271,6 @@ impl Election {
 impl super::voter::Voter {
     /// Whether this voter fences its peer before it claims a volume whose superblock names no server.
     pub(super) const fn fences_first(&self) -> bool {
-        self.inputs.pairing.has_peer && self.settings.can_fence && !self.seen.has_seats()
+        self.inputs.membership.pairing.has_peer && self.settings.can_fence && !self.seen.has_seats()
     }
 }

@@ -28,8 +28,9 @@ impl Election {
             && voter.has_active_peer(now);
         // Only a collect can confirm the seal, so probes end once enough blocks should carry the ballot.
         let done = voter.seen.seal.expected_carriers(ballot);
-        let spreads =
-            done.count() < voter.seen.seal_blocks() && voter.inputs.wanted && safety::holds(Rule::Seal);
+        let spreads = done.count() < voter.seen.seal_blocks()
+            && voter.inputs.membership.wanted
+            && safety::holds(Rule::Seal);
         if !spreads
             || collect_pays
             || voter.skips_seal(ballot)

@@ -1,16 +1,17 @@
-//! The state that all election stages share: inputs from the `Mount` or `Elector`, what this voter has
-//! published in the quorum region, and the backoffs that keep leadership from flapping.
+//! The state that all election stages share, and the transitions that several of them make.
 //!
-//! A *void* ballot is one that its owner has given up, and that needs no fence. A leader *yields* when it
-//! stops voluntarily, so that a better connected voter can lead.
+//! A [`Voter`] has the [`Inputs`] from its node, what it has read from the disk (`seen`), what it has written there
+//! (`published`), and its backoffs. A *void* ballot is one that its owner has given up, and that needs no fence.
 
 use rand_core::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro128PlusPlus;
 use zerocopy::IntoBytes;
 
+use super::backoff::{Holdoff, Yielded};
 use super::failed_writes::FailedWrites;
+use super::inputs::Inputs;
 use super::observed::Observed;
-use super::outage::{MediumWatch, Pairing};
+use super::outage::MediumWatch;
 use super::rules::seal::Blocks;
 use super::rules::timeouts::Pace;
 use super::rules::votes::Peer;
@@ -18,11 +19,8 @@ use super::stages::VoterStage;
 use super::stages::clean_stop::Stop;
 use super::stages::fence_predecessors::Victims;
 use super::stages::follow::{ElectionTimer, TimerKind};
-use super::{Eagerness, LeaderFacts, Lost};
-use crate::bounds::{
-    ACTIVITY_WINDOW, DOUBLINGS_MAX, HOLDOFF_MAX, HOLDOFF_MIN, Limits, STALLED_MIN, UNREACHABLE_TIME,
-    VOID_WRITES_MAX, YIELD_MEMORY_TIME,
-};
+use super::{Eagerness, Lost};
+use crate::bounds::{ACTIVITY_WINDOW, Limits, STALLED_MIN, VOID_WRITES_MAX};
 use crate::format::ids::{Ballot, Rid, Term, WriteNr};
 use crate::format::{LogEntry, PackedEntry};
 use crate::platform::config::{BaseConfig, VoterConfig};
@@ -35,56 +33,6 @@ pub(super) const EVENTS_MAX: usize = 12;
 
 /// Queue slots that fencing leaves free for other events. Further victims wait for the next cycle.
 const EVENTS_RESERVED: usize = 4;
-
-/// The inputs that the `Mount` or `Elector` sets.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Inputs {
-    /// This voter should take part.
-    pub(super) wanted: bool,
-    /// The node is leaving.
-    pub(super) is_leaving: bool,
-    /// A server has admitted this voter.
-    pub(super) admitted: bool,
-    /// Leaders have a heartbeat, so none needs a ring to learn of a candidate.
-    pub(super) has_heartbeat: bool,
-    /// The rules in `board.rs` apply.
-    pub(super) is_board: bool,
-    /// This board has seen no leader since it booted.
-    pub(super) is_power_on: bool,
-    /// The next write goes to a damaged block, even if few are damaged.
-    pub(super) repairs_region: bool,
-    /// As the platform set it. [`Voter::eagerness`] gives the effective value.
-    pub(super) eagerness: Eagerness,
-    /// The platform says that other hosts cannot reach this one.
-    pub(super) is_cut_off: bool,
-    /// This voter's disk is a clone of the leader's, not the same device.
-    pub(super) disk_is_clone: bool,
-    /// This voter would hand over at once, because its backend is missing or unfit.
-    pub(super) cannot_serve: bool,
-    /// The board knows that its fence would fail. It still leads if that needs no fence.
-    pub(super) is_fence_faulty: bool,
-    /// The *peer signal*, by which hardware shows that the other board runs, has said "alive" since it last
-    /// said "down".
-    pub(super) peer_was_alive: bool,
-    /// The end of the last alarm that the peer signal has raised; zero before the first.
-    pub(super) alarm_until: Instant,
-    /// The leader's death is not confirmed yet, so a candidate goes no further than its seal.
-    pub(super) holds_back: bool,
-    pub(super) pairing: Pairing,
-    /// The leader does not count as dead before then. It may be in an outage of the disk, or still be booting.
-    pub(super) patient_until: Instant,
-    /// The named leader may have requested a power fence of this host, for one of its clients.
-    pub(super) may_be_fenced: bool,
-    /// The client table says that this node was evicted.
-    pub(super) is_evicted: bool,
-    /// How this node lost its last server.
-    pub(super) lost: Option<Lost>,
-    pub(super) facts: LeaderFacts,
-    /// This node's server is off and has no write outstanding, and its platform has stepped down.
-    pub(super) server_off: bool,
-    /// This node has a seat, and no earlier write of its host can land: see `mount/seat.rs`.
-    pub(super) may_use_seat: bool,
-}
 
 /// What this node has published in the region, and must not contradict.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -112,39 +60,6 @@ pub(super) struct Published {
     pub(super) round: u32,
 }
 
-/// Flap damping for a leader that yielded or was deposed: for a while, it deposes no leader that has at
-/// least as many voters as it had.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Yielded {
-    /// The voters that reached this node when it last led, including itself. `None` once expired.
-    voters: Option<u16>,
-    /// How many times the retention period of `voters` has doubled.
-    doublings: u8,
-    /// The pre-candidate to which this leader yielded because no remote client had reached it.
-    pub(super) to: Option<Rid>,
-    /// When this node yielded.
-    at: Instant,
-    /// This node has yielded for lack of a quorum since the last stable period.
-    pub(super) for_quorum: bool,
-    /// Nobody rang for a minute while this node led. So the last change of leader has helped.
-    pub(super) has_helped: bool,
-}
-
-/// The time during which a voter that won but could not serve only votes, and is no candidate.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Holdoff {
-    /// Consecutive holdoffs. Each lasts twice as long, up to `HOLDOFF_MAX`.
-    in_a_row: u8,
-    /// Its cause is a failed fence, which the next leader will have made needless.
-    is_for_fence: bool,
-    /// When the holdoff ends. [`Instant::NEVER`] if it is permanent.
-    until: Instant,
-    /// When the turns of the other voters end.
-    turns_until: Instant,
-    /// When this voter last became a candidate.
-    candidate_at: Instant,
-}
-
 /// A voter, apart from its stage.
 #[derive(Clone, Debug)]
 // Large fields come last, because a short offset takes less code.
@@ -154,8 +69,8 @@ pub(super) struct Voter {
     pub(super) disk_failing: bool,
     /// The device has this rid in a block or an entry that this node has not written.
     pub(super) is_rid_in_use: bool,
-    /// This evicted voter could have become a candidate, and remounts instead.
-    pub(super) skips_candidacy: bool,
+    /// The next write goes to a damaged block, even if few are damaged.
+    pub(super) repairs_region: bool,
     pub(super) detection: Detection,
     pub(super) inputs: Inputs,
     pub(super) medium: MediumWatch,
@@ -199,33 +114,9 @@ impl Voter {
             config,
             settings,
             rng,
-            skips_candidacy: false,
+            repairs_region: false,
             detection: Detection::of(config.silence_max),
-            inputs: Inputs {
-                wanted: false,
-                is_leaving: false,
-                admitted: false,
-                has_heartbeat: false,
-                is_board: false,
-                is_power_on: false,
-                repairs_region: false,
-                eagerness: Eagerness::Usual,
-                is_cut_off: false,
-                disk_is_clone: false,
-                cannot_serve: false,
-                is_fence_faulty: false,
-                peer_was_alive: false,
-                alarm_until: Instant(0),
-                holds_back: false,
-                pairing: Pairing::default(),
-                patient_until: Instant(0),
-                may_be_fenced: false,
-                is_evicted: false,
-                lost: None,
-                facts: LeaderFacts::default(),
-                server_off: true,
-                may_use_seat: false,
-            },
+            inputs: Inputs::new(),
             medium: MediumWatch::NEW,
             seen: Observed::new(limits),
             latency: Pace::new(config.write_time_max),
@@ -242,21 +133,8 @@ impl Voter {
                 ring: 0,
                 round,
             },
-            yielded: Yielded {
-                voters: None,
-                doublings: 0,
-                to: None,
-                at: Instant(0),
-                for_quorum: false,
-                has_helped: false,
-            },
-            holdoff: Holdoff {
-                in_a_row: 0,
-                is_for_fence: false,
-                until: Instant(0),
-                turns_until: Instant(0),
-                candidate_at: Instant(0),
-            },
+            yielded: Yielded::NEVER,
+            holdoff: Holdoff::NONE,
             victims: Victims::new(),
             dead: None,
             namesake: None,
@@ -301,7 +179,7 @@ impl Voter {
 
     /// How many damaged blocks the owner of a sealed ballot leaves as they are.
     pub(super) const fn damage_tolerated(&self) -> usize {
-        if self.inputs.repairs_region {
+        if self.repairs_region {
             0
         } else {
             crate::bounds::LEFT_OUT_MAX
@@ -331,18 +209,12 @@ impl Voter {
 
     /// How soon this voter becomes a candidate.
     pub(super) const fn eagerness(&self) -> Eagerness {
-        if self.inputs.disk_is_clone {
-            return Eagerness::Unwilling;
-        }
-        match self.inputs.eagerness {
-            Eagerness::Usual if self.inputs.is_cut_off || self.inputs.cannot_serve => Eagerness::Reluctant,
-            requested => requested,
-        }
+        self.inputs.fitness.eagerness()
     }
 
     /// Whether this voter advertises that others probably could not reach it as leader.
     pub(super) const fn seems_unreachable(&self) -> bool {
-        self.inputs.is_cut_off || self.yielded.was_alone()
+        self.inputs.fitness.is_cut_off || self.yielded.was_alone()
     }
 
     /// The earliest time that counts as recent. On a slow disk, that is eight of this voter's cycles ago.
@@ -353,14 +225,14 @@ impl Voter {
 
     /// Whether the peer signal has just said that the leader is down.
     pub(super) fn is_alarmed(&self, now: Instant) -> bool {
-        now < self.inputs.alarm_until
+        now < self.inputs.leader.alarm_until
     }
 
     /// Whether the leader is unresponsive or reported down, rather than having resigned.
     pub(super) fn suspects(&self, now: Instant, leader: Ballot) -> bool {
         let threshold = Duration(self.config.silence_max.0 / 4);
         let is_silent = |lost: &Lost| lost.server == leader && now.since(lost.heard) >= threshold;
-        self.is_alarmed(now) || self.inputs.lost.as_ref().is_some_and(is_silent)
+        self.is_alarmed(now) || self.inputs.leader.lost.as_ref().is_some_and(is_silent)
     }
 
     /// Whether a single voter can fence the leader. It then stays in its pre-vote while it is disconnected.
@@ -396,14 +268,8 @@ impl Voter {
 
     /// Gives up a ballot permanently (R5): every later write declares it void.
     pub(super) fn give_up(&mut self, now: Instant, ballot: Ballot, in_log: bool, why: GaveUp) -> VoterStage {
-        // Another voter's fence may work, so each of them gets a turn before this one tries again.
         if matches!(why, GaveUp::FenceRefused(_) | GaveUp::CannotFence(_)) {
-            self.holdoff.begin(now);
-            let took = now.since(self.holdoff.candidate_at);
-            // The next candidate also needs time to find that the predecessor is dead.
-            let turn = STALLED_MIN + took.min(self.settings.fence_time_max.times(2));
-            self.let_others_try(now, turn);
-            self.holdoff.is_for_fence = true;
+            self.hold_off_after_fence(now);
         }
 
         self.published.void_term = self.published.void_term.max(ballot.term);
@@ -424,16 +290,20 @@ impl Voter {
         stage
     }
 
-    /// Ends the holdoff after a failed fence, once another voter has led. The backoff stays, because this host's
-    /// fence may be at fault.
+    /// Another voter's fence may work, so each of them gets a turn before this one tries again.
+    fn hold_off_after_fence(&mut self, now: Instant) {
+        let took = self.holdoff.begin_after_fence(now);
+        // The next candidate also needs time to find that the predecessor is dead.
+        let turn = STALLED_MIN + took.min(self.settings.fence_time_max.times(2));
+        self.let_others_try(now, turn);
+    }
+
+    /// Ends the holdoff after a failed fence, once another voter has led.
     pub(super) fn note_leader(&mut self, now: Instant) {
-        let holdoff = &mut self.holdoff;
         // `void_term` is the term of the ballot that this voter gave up. A leader's claim raises
         // `silent_up_to` to its own term, so this shows that one has led since.
-        if holdoff.is_for_fence && self.seen.silent_up_to().term >= self.published.void_term {
-            holdoff.is_for_fence = false;
-            holdoff.until = now;
-            holdoff.turns_until = now;
+        if self.seen.silent_up_to().term >= self.published.void_term {
+            self.holdoff.end_if_for_fence(now);
         }
     }
 
@@ -452,16 +322,7 @@ impl Voter {
     /// that other voters publish, because an evicted voter remounts, and loses its own count.
     pub(super) fn remember_yield(&mut self, now: Instant, voters: u16) {
         let others = self.seen.peers.active(self.recently(now)).map(Peer::doublings);
-        let yielded = &mut self.yielded;
-        yielded.for_quorum &= !yielded.is_stable(now);
-        yielded.doublings = if yielded.has_helped {
-            0
-        } else {
-            others.fold(yielded.next_doublings(now), u8::max)
-        };
-        yielded.voters = Some(voters);
-        yielded.at = now;
-        yielded.has_helped = false;
+        self.yielded.record(now, voters, others.fold(0, u8::max));
     }
 
     /// Begins the stop of a leader. `by` is the successor that deposed it, if any.
@@ -470,129 +331,5 @@ impl Voter {
             self.emit(Event::Superseded { ballot, by });
         }
         VoterStage::Stop(Stop::begin(now, ballot))
-    }
-}
-
-impl Yielded {
-    /// Whether no other voter reached this node when it last led.
-    pub(super) const fn was_alone(&self) -> bool {
-        matches!(self.voters, Some(1))
-    }
-
-    /// How many of these `votes` this node expects to keep as leader.
-    pub(super) fn expected_voters(&self, votes: u16) -> u16 {
-        self.voters.unwrap_or(u16::MAX).min(votes)
-    }
-
-    /// Whether this node led alone, and yielded so recently that others may not have noticed.
-    pub(super) fn is_fresh(&self, now: Instant) -> bool {
-        self.was_alone() && now.since(self.at) < UNREACHABLE_TIME
-    }
-
-    /// Forgets `voters`, because this node has a connection to another host.
-    pub(super) const fn reached_others(&mut self) {
-        self.voters = None;
-    }
-
-    /// Resets the retention period, because earlier yields say nothing about the changed network. A yield
-    /// within the last minute still counts.
-    pub(super) fn network_changed(&mut self, now: Instant) {
-        if now.since(self.at) >= YIELD_MEMORY_TIME {
-            self.at = Instant(0);
-            self.doublings = 0;
-            self.for_quorum = false;
-        }
-    }
-
-    /// Whether this leader may yield again for lack of a quorum. It does so rarely, because there
-    /// may be no better leader.
-    pub(super) fn may_yield_for_quorum(&self, now: Instant) -> bool {
-        self.has_helped || !self.for_quorum || now.since(self.at) >= self.retention()
-    }
-
-    /// Whether this node has not yielded for a long time, or never, or has led undisturbed since.
-    pub(super) fn is_stable(&self, now: Instant) -> bool {
-        // An `at` of zero means that this node never yielded, or that `network_changed` has reset it.
-        self.has_helped || now.since(self.at) >= self.retention().times(4) || self.at == Instant(0)
-    }
-
-    /// The value of `doublings` if this node yields now. It grows if the node yields soon after `voters`
-    /// expired. Otherwise leadership would keep rotating while the network is down.
-    pub(super) fn next_doublings(&self, now: Instant) -> u8 {
-        if self.is_stable(now) {
-            return 0;
-        }
-        DOUBLINGS_MAX.min(self.doublings + u8::from(now.since(self.at) >= self.retention()))
-    }
-
-    /// Forgets `voters` after the retention period, because the network may have recovered.
-    pub(super) fn expire(&mut self, now: Instant) {
-        if self.voters.is_some() && now.since(self.at) >= self.retention() {
-            self.voters = None;
-            self.to = None;
-        }
-    }
-
-    fn retention(&self) -> Duration {
-        YIELD_MEMORY_TIME.times(1 << self.doublings)
-    }
-}
-
-impl Holdoff {
-    /// Whether this voter may ask for votes.
-    pub(super) fn is_over(&self, now: Instant) -> bool {
-        now >= self.until
-    }
-
-    /// Whether other voters have priority. This one still runs its pre-vote, so that a leader sees it.
-    pub(super) fn is_turn_of_others(&self, now: Instant) -> bool {
-        now < self.turns_until
-    }
-
-    /// Whether a temporary holdoff is in effect.
-    pub(super) fn is_pausing(&self, now: Instant) -> bool {
-        now < self.until.max(self.turns_until) && self.until != Instant::NEVER
-    }
-
-    /// Whether the present candidacy follows a recent one that could not serve.
-    pub(super) fn is_retrying(&self) -> bool {
-        self.in_a_row > 0 && self.candidate_at.since(self.until) < HOLDOFF_MAX
-    }
-
-    pub(super) const fn note_candidacy(&mut self, now: Instant) {
-        self.is_for_fence = false;
-        self.candidate_at = now;
-    }
-
-    /// Each of the others gets a turn of this length.
-    pub(super) fn let_others_try(&mut self, now: Instant, others: usize, turn: Duration) {
-        self.turns_until = now + turn.times(others as u64);
-    }
-
-    /// Begins a pause after this voter failed to serve. The pause doubles with each failure in a
-    /// row, because the cause is likely to remain.
-    pub(super) fn begin(&mut self, now: Instant) {
-        let long_ago = now.since(self.until) >= HOLDOFF_MAX;
-        self.in_a_row = if long_ago {
-            1
-        } else {
-            self.in_a_row.saturating_add(1)
-        };
-        let pause = HOLDOFF_MIN.times(1 << (self.in_a_row - 1).min(6));
-        self.until = now + pause.min(HOLDOFF_MAX);
-    }
-
-    /// Ends the holdoff unless it is permanent, and resets the backoff.
-    pub(super) fn end(&mut self) {
-        if self.until != Instant::NEVER {
-            self.in_a_row = 0;
-            self.until = Instant(0);
-            self.turns_until = Instant(0);
-        }
-    }
-
-    pub(super) const fn make_permanent(&mut self) {
-        self.is_for_fence = false;
-        self.until = Instant::NEVER;
     }
 }

@@ -46,7 +46,7 @@ impl Stop {
             return (Some(voter.stopped(now, self, false)), Next::AT_ONCE);
         }
 
-        let quiet = voter.inputs.server_off && now >= voter.victims_quiet_at;
+        let quiet = voter.inputs.server.is_off && now >= voter.victims_quiet_at;
         if quiet || safety::left_out(Rule::StopLast) {
             self.drained = true;
             return (None, Next::ReadSuper);
@@ -151,7 +151,7 @@ impl Voter {
         // A *void* ballot is one that its owner has given up. Publishing that saves the owner from a fence.
         // A voter that is no longer wanted still takes part until it has published its void ballots.
         let stage = self.stand_back(now);
-        if self.inputs.wanted || self.published.void_due {
+        if self.inputs.membership.wanted || self.published.void_due {
             stage
         } else {
             VoterStage::Off

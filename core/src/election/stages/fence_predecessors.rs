@@ -305,7 +305,10 @@ impl VoterStage {
     /// The next predecessor to fence.
     pub(in crate::election) fn next_fence(&self, now: Instant, voter: &mut Voter) -> Option<FenceRequest> {
         // A candidate whose leader is back gives up after its next collect.
-        if !matches!(self, Self::Silence(_)) || !voter.inputs.wanted || voter.inputs.holds_back {
+        if !matches!(self, Self::Silence(_))
+            || !voter.inputs.membership.wanted
+            || voter.inputs.leader.holds_back
+        {
             return None;
         }
 

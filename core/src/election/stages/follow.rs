@@ -80,7 +80,7 @@ impl VoterStage {
     /// Begins to take part.
     pub(in crate::election) fn enter(now: Instant, voter: &mut Voter) -> Self {
         voter.seen.forget_region();
-        if voter.inputs.admitted {
+        if voter.inputs.membership.admitted {
             Self::Follow(voter.timer(now, TimerKind::Fresh))
         } else {
             Self::Entry(Entry { wait_until: None })
@@ -89,7 +89,7 @@ impl VoterStage {
 
     /// Decides for a voter without a ballot.
     pub(super) fn follow(&mut self, now: Instant, voter: &mut Voter) -> Transition {
-        if !voter.inputs.wanted {
+        if !voter.inputs.membership.wanted {
             return self.leave_election(voter);
         }
 
@@ -201,7 +201,7 @@ impl Voter {
 
     /// Whether this voter has a seat if it needs one, and has not just failed to serve.
     fn may_serve(&self, now: Instant) -> bool {
-        (!self.seen.has_seats() || self.inputs.may_use_seat) && self.holdoff.is_over(now)
+        (!self.seen.has_seats() || self.inputs.membership.may_use_seat) && self.holdoff.is_over(now)
     }
 
     /// Whether to start a pre-vote. An overtaken leader only votes until its old leadership has ended on
@@ -215,11 +215,11 @@ impl Voter {
 
         // On a slow disk every timer is longer than `RELUCTANCE`, so that delay has no effect. The timer of a
         // voter that cannot serve therefore runs at half speed, and still expires last.
-        if self.inputs.cannot_serve {
+        if self.inputs.fitness.cannot_serve {
             timer.since = now.back(Duration(now.since(timer.since).0 / 2));
         }
 
-        let may_stand = is_willing && self.inputs.server_off && self.may_serve(now);
+        let may_stand = is_willing && self.inputs.server.is_off && self.may_serve(now);
         may_stand
             && (self.has_expired(now, timer) || self.may_prevote_at_once(now, timer))
             && !self.awaits_sealed(now)
@@ -236,7 +236,7 @@ impl Voter {
             !seen.silent_up_to().covers(ballot) && seen.server().is_none_or(|server| ballot > server)
         };
         let waits = |peer: &Peer| peer.sealed() && peer.taking_over().is_some_and(is_above);
-        self.inputs.has_heartbeat && seen.peers.active(lately).any(waits)
+        self.inputs.kind.has_heartbeat && seen.peers.active(lately).any(waits)
     }
 
     /// Whether to skip the election timer: the server is dead, is unresponsive or has handed over to this
@@ -246,7 +246,10 @@ impl Voter {
         let is_gone = match self.seen.live_server() {
             Some(server) => self.has_died(server) || self.suspects(now, server),
             None if self.is_board_elector() => true,
-            None => self.eagerness() == Eagerness::Invited || self.inputs.lost.is_some_and(|lost| lost.died),
+            None => {
+                self.eagerness() == Eagerness::Invited
+                    || self.inputs.leader.lost.is_some_and(|lost| lost.died)
+            }
         };
         timer.kind == TimerKind::Fresh && is_gone && !self.yielded.is_fresh(now)
     }
@@ -260,6 +263,7 @@ impl Voter {
     /// Whether this leader counts as dead without a doorbell timeout: see `Lost::died`.
     pub(super) fn has_died(&self, leader: Ballot) -> bool {
         self.inputs
+            .leader
             .lost
             .is_some_and(|lost| lost.died && lost.server == leader)
     }

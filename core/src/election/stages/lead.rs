@@ -139,10 +139,10 @@ pub(in crate::election) struct Lead {
 
 impl Lead {
     pub(in crate::election) fn begin(now: Instant, ballot: Ballot, voter: &mut Voter) -> VoterStage {
-        voter.inputs.facts = LeaderFacts::default();
+        voter.inputs.server.facts = LeaderFacts::default();
         voter.yielded.has_helped = false;
         // A leader that is cut off says so at once, so that a reachable voter can take over.
-        let refresh_at = if voter.inputs.is_cut_off {
+        let refresh_at = if voter.inputs.fitness.is_cut_off {
             now
         } else {
             voter.first_refresh_at(now)
@@ -184,7 +184,7 @@ impl Lead {
 
     /// Reports each lease expiry once, while the server is serving.
     pub(in crate::election) fn report_lease_expiry(&mut self, now: Instant, voter: &mut Voter) {
-        let lapsed = voter.inputs.facts.serving && !voter.lease_holds(now);
+        let lapsed = voter.inputs.server.facts.serving && !voter.lease_holds(now);
         if lapsed && !self.lapsed {
             voter.emit(Event::Fault(Fault::LeaseRanOut));
         }
@@ -202,7 +202,7 @@ impl Lead {
         let interval = match voter.settings.lease {
             Some(lease) => lease.divided(RENEWALS_PER_LEASE),
             // An elector has no address to lose, and a slow check would delay its heartbeat.
-            None if voter.inputs.has_heartbeat => RESEAL_INTERVAL,
+            None if voter.inputs.kind.has_heartbeat => RESEAL_INTERVAL,
             None if voter.seen.has_seats() => SEAT_CHECK_INTERVAL,
             None => LOOK_INTERVAL,
         };
@@ -250,7 +250,7 @@ impl Lead {
         let tolerance = HIGH_LATENCY.min(voter.detection.scale(BELL_INTERVAL));
         // `refreshed_us` is the maximum unless the last write was a refresh, so the first one always runs.
         let is_current = Duration(self.refreshed_us.into()) <= voter.latency.cycle().times(2) + tolerance;
-        if self.refresh_at <= now && is_current && !voter.inputs.is_cut_off {
+        if self.refresh_at <= now && is_current && !voter.inputs.fitness.is_cut_off {
             self.refresh = Refresh::Waits;
             self.refresh_at = self.checked_at + LOOK_INTERVAL;
         }
@@ -262,7 +262,8 @@ impl Lead {
         let age = now.since(self.since);
         // Region reads would delay the server's start, so defer them while no other voter is watching.
         let is_watched = age >= BELL_INTERVAL || voter.settings.lease.is_some() || voter.has_active_peer(now);
-        let starting = !voter.inputs.facts.serving && age < voter.settings.fence_time_max && is_watched;
+        let starting =
+            !voter.inputs.server.facts.serving && age < voter.settings.fence_time_max && is_watched;
 
         // A standby without a network rings for as long as the fault lasts. It gets one write per ring.
         let is_routine = voter.one_voter_fences() && now.since(self.ringer_since) >= STALLED_MIN;
@@ -284,7 +285,7 @@ impl Lead {
 
         // A starting leader must keep writing while others watch. With seats, voters wait less for an
         // answer.
-        let pause = if !voter.inputs.facts.serving {
+        let pause = if !voter.inputs.server.facts.serving {
             CYCLE_PAUSE.times(2)
         } else if voter.seen.has_seats() {
             base.min(SEAT_BELL_INTERVAL)
@@ -292,7 +293,7 @@ impl Lead {
             base
         };
         // Electors detect failure by the heartbeat, so they need no faster doorbell polls.
-        let pause = if voter.inputs.has_heartbeat {
+        let pause = if voter.inputs.kind.has_heartbeat {
             pause
         } else {
             pause.min(voter.detection.scale(BELL_INTERVAL))
@@ -336,7 +337,7 @@ impl Lead {
 
         // `Mount` hands over if this is set. A leader that reads of its own fence stops too, because its
         // successor already counts it as silent.
-        self.has_successor = voter.inputs.is_cut_off && voter.sees_viable_successor();
+        self.has_successor = voter.inputs.fitness.is_cut_off && voter.sees_viable_successor();
         if self.yields(now, voter) || voter.seen.log.fence_confirmed(ballot) {
             return (Some(voter.stop_leading(now, ballot, None)), Next::AT_ONCE);
         }
@@ -358,7 +359,7 @@ impl Lead {
     /// - No remote client has reached this server, so its `server_addr` may be wrong.
     fn yields(&self, now: Instant, voter: &mut Voter) -> bool {
         voter.yielded.expire(now);
-        let facts = voter.inputs.facts;
+        let facts = voter.inputs.server.facts;
         if facts.remote_seen {
             voter.yielded.reached_others();
         }
@@ -405,7 +406,7 @@ impl Lead {
         let active = voter.seen.peers.active(voter.seen.collect_began);
         let pre_candidates = active.filter(|peer| peer.kind == VoteKind::Ask).count();
         let quorum = voter.seen.quorum_count();
-        let in_reach = voter.inputs.facts.in_reach.max(1);
+        let in_reach = voter.inputs.server.facts.in_reach.max(1);
         let voters_in_total = usize::from(in_reach) + pre_candidates;
         // A lone leader gains nothing from pre-candidates that reach nobody either.
         let helps = pre_candidates > 0 && (in_reach > 1 || voter.has_reachable_pre_candidate());
@@ -485,7 +486,7 @@ impl Lead {
                 self.ringer_since = now;
             }
             // The first ring that a leader finds may be old. An elector's heartbeat reads the promise itself.
-            if let (Some(_), Some((_, number)), false) = (self.bell, ring, voter.inputs.has_heartbeat) {
+            if let (Some(_), Some((_, number)), false) = (self.bell, ring, voter.inputs.kind.has_heartbeat) {
                 voter.medium.note_promise(now, number & PROMISE != 0);
             }
             self.bell = ring;
@@ -499,7 +500,7 @@ impl Lead {
 
         // Without `bell_since`, this leader's blocks hold no answer. A lone leader keeps it for `BACKOFF_MAX`
         // after the ringing ends, so that each block has an answer while the standby remounts.
-        let is_alone = voter.one_voter_fences() && voter.inputs.facts.in_reach <= 1;
+        let is_alone = voter.one_voter_fences() && voter.inputs.server.facts.in_reach <= 1;
         if self.ringing_until + BACKOFF_MAX.times(is_alone.into()) <= now {
             self.bell_since = None;
         }
@@ -514,7 +515,7 @@ impl Lead {
     /// The answer to the doorbell, once it is due.
     pub(in crate::election) fn answer(&self, voter: &Voter) -> Option<Answer> {
         let counted = self.answer_due()?;
-        let facts = voter.inputs.facts;
+        let facts = voter.inputs.server.facts;
         (facts.serving && voter.seen.collect_began >= counted).then(|| Answer {
             voters: facts.voters.max(1),
             interval: voter.latency.answer_interval(),
@@ -532,7 +533,7 @@ impl Voter {
     /// A short failure-detection time is announced again, because voters may have overwritten the
     /// leader's blocks.
     fn first_refresh_at(&self, now: Instant) -> Instant {
-        if self.detection.is_short() && !self.inputs.has_heartbeat {
+        if self.detection.is_short() && !self.inputs.kind.has_heartbeat {
             now + ANNOUNCE_AFTER
         } else {
             self.refresh_at(now, REFRESH_AFTER)
@@ -543,7 +544,7 @@ impl Voter {
     fn refresh_at(&self, now: Instant, wait: Duration) -> Instant {
         let is_stretched =
             self.latency.is_stretched() || self.latency.cycle() > self.detection.scale(BELL_INTERVAL);
-        if is_stretched && !self.inputs.has_heartbeat {
+        if is_stretched && !self.inputs.kind.has_heartbeat {
             now + wait
         } else {
             Instant::NEVER
@@ -561,7 +562,7 @@ impl Voter {
             .seen
             .peers
             .count_active(self.seen.collect_began.back(ACTIVITY_WINDOW));
-        let votes = others + usize::from(self.inputs.facts.in_reach.max(1));
+        let votes = others + usize::from(self.inputs.server.facts.in_reach.max(1));
         self.has_reachable_pre_candidate() && votes >= self.seen.quorum_count().into()
     }
 

@@ -194,8 +194,8 @@ impl VoterStage {
             match higher {
                 Some(higher) => Some(GaveUp::Higher(higher)),
                 None if is_partial => Some(GaveUp::Overtaken),
-                None if voter.inputs.wanted => None,
-                None if voter.inputs.is_leaving => Some(GaveUp::Unmounting),
+                None if voter.inputs.membership.wanted => None,
+                None if voter.inputs.membership.is_leaving => Some(GaveUp::Unmounting),
                 None if matches!(self, Self::Silence(silence) if silence.is_committed) => None,
                 None => Some(GaveUp::ServerReached),
             }
@@ -207,7 +207,7 @@ impl VoterStage {
         match self {
             Self::Candidate(candidate) => (candidate.count_votes(now, voter), Next::Vote),
             // The leader's death is not confirmed yet, so no fence may follow the seal.
-            Self::Seal(_) if voter.inputs.holds_back => (None, Next::Vote),
+            Self::Seal(_) if voter.inputs.leader.holds_back => (None, Next::Vote),
             // Before it fences anyone, a sealed candidate checks in the superblock that it was not
             // overtaken (R6).
             Self::Seal(_) if voter.seen.seal.is_sealed() || safety::left_out(Rule::Seal) => {
@@ -313,7 +313,7 @@ impl VoterStage {
     pub(super) fn wants_to_ring(&self, now: Instant, voter: &Voter) -> bool {
         match self {
             Self::PreVote(pre_vote) => pre_vote.wants_to_ring(now, voter),
-            Self::Silence(silence) => !voter.inputs.has_heartbeat && silence.wants_to_ring(now, voter),
+            Self::Silence(silence) => !voter.inputs.kind.has_heartbeat && silence.wants_to_ring(now, voter),
             _ => false,
         }
     }

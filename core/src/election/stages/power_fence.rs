@@ -54,7 +54,7 @@ impl Election {
         // stopped waiting.
         let age_max = Duration(timeout.0 / 2).max(BOARD_CHECK_AGE);
         let is_checked = voter.seen.seal.has_completed() && now.since(voter.seen.collect_began) <= age_max;
-        !waits && (is_checked || !voter.inputs.is_board)
+        !waits && (is_checked || !voter.inputs.kind.is_board())
     }
 
     /// A predecessor whose fence request may still act, and until when.
@@ -65,7 +65,7 @@ impl Election {
 
         let voter = &self.voter;
         let mut wait = voter.settings.fence_time_max;
-        if voter.inputs.is_board {
+        if voter.inputs.kind.is_board() {
             if self.succeeds_only_itself() {
                 return None;
             }
@@ -79,7 +79,7 @@ impl Election {
         let may_fence = |victim: &&Victim| {
             !victim.is_silent()
                 && victim.ballot != silence.ballot
-                && (voter.inputs.may_be_fenced || voter.seen.server() != Some(victim.ballot))
+                && (voter.inputs.leader.may_be_fenced || voter.seen.server() != Some(victim.ballot))
         };
         let victim = voter.victims.iter().find(may_fence)?;
         (now < until).then_some((victim.ballot, until))
@@ -88,7 +88,7 @@ impl Election {
     /// See [`Mount::set_may_be_fenced`](crate::Mount::set_may_be_fenced).
     #[cfg(all(feature = "store", feature = "voter"))]
     pub(crate) fn set_may_be_fenced(&mut self, now: Instant, may_be_fenced: bool) {
-        if core::mem::replace(&mut self.voter.inputs.may_be_fenced, may_be_fenced) != may_be_fenced {
+        if core::mem::replace(&mut self.voter.inputs.leader.may_be_fenced, may_be_fenced) != may_be_fenced {
             self.wake(now);
         }
     }
@@ -132,7 +132,7 @@ impl Election {
 
         if silent.is_some() {
             FenceStatus::VictimSilent
-        } else if is_checked && self.voter.inputs.wanted {
+        } else if is_checked && self.voter.inputs.membership.wanted {
             FenceStatus::Needed
         } else {
             FenceStatus::Unchecked

@@ -43,6 +43,7 @@ use crate::bounds::{
     MUCH_SLOWER, OUTVOTED_TIME, RING_PAUSE, RINGING_TIME, SEAT_DEAD_AFTER_MIN, SEAT_STALLED_MIN,
     STALL_MARGIN, STALLED_MIN,
 };
+use crate::election::inputs::Eviction;
 use crate::election::rules::prevote::{LeaderSeen, Verdict, judge};
 use crate::election::rules::votes::Peer;
 use crate::election::voter::Voter;
@@ -167,7 +168,7 @@ impl PreVote {
         let seen = self.check_leader(now, voter);
         // To depose a live leader, this voter must expect to keep more voters than that one has. A voter
         // that is cut off would keep only itself.
-        let likely = if voter.inputs.is_cut_off {
+        let likely = if voter.inputs.fitness.is_cut_off {
             1
         } else {
             voter.yielded.expected_voters(votes)
@@ -176,9 +177,9 @@ impl PreVote {
         self.outvoted = (verdict == Verdict::Outvoted).then(|| self.outvoted.unwrap_or(now));
 
         if verdict == Verdict::Stand && !self.defers_to_peer(now, voter) {
-            if voter.inputs.is_evicted && leader.is_none() {
+            if voter.inputs.membership.eviction != Eviction::None && leader.is_none() {
                 // As leader it would only stop again.
-                voter.skips_candidacy = true;
+                voter.inputs.membership.eviction = Eviction::PreventsCandidacy;
                 return (None, Next::Pause(BELL_INTERVAL));
             }
 
@@ -256,7 +257,7 @@ impl PreVote {
         let Some(leader) = self.leader else {
             return LeaderSeen::None;
         };
-        if now < voter.inputs.patient_until {
+        if now < voter.inputs.leader.patient_until {
             return LeaderSeen::MayAnswer;
         }
         if voter.has_died(leader) {
@@ -284,7 +285,7 @@ impl PreVote {
             voter.dead = None;
             // The network may only be slow or briefly down, so a live leader gets `silence_max` to respond.
             let lost_lately = |lost: Lost| now.since(lost.heard) < voter.config.silence_max;
-            return if voter.inputs.lost.is_some_and(lost_lately) {
+            return if voter.inputs.leader.lost.is_some_and(lost_lately) {
                 LeaderSeen::MayAnswer
             } else {
                 LeaderSeen::Answers(answer)
@@ -398,7 +399,7 @@ impl Voter {
         // If the leader has answered before, a stalled disk is more likely than its death.
         let stalls = wrote.is_some() && answer.is_some();
         // A standby that has just remounted finds the answer that its previous mount got.
-        let is_remount = self.inputs.lost.is_none() && answer.is_some_and(|answer| answer.voters == 1);
+        let is_remount = self.inputs.leader.lost.is_none() && answer.is_some_and(|answer| answer.voters == 1);
         let is_answering =
             is_remount || (stalls && peer.is_some_and(|peer| peer.is_active(since.back(RINGING_TIME))));
         let (usual, with_seats) = if stalls {
