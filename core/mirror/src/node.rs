@@ -206,7 +206,7 @@ impl Node {
         record
             .map(|record| record.addr)
             .or(self.link.addr)
-            .or(self.replica.peer)
+            .or(self.replica.kept.peer)
     }
 
     pub(crate) fn update_highest_rank(&mut self) {
@@ -366,8 +366,8 @@ impl Node {
             obstacle: self.obstacle(now),
             peer: self.peer_addr(),
             healed: self.repaired_blocks,
-            corrupt: self.replica.corrupt.first().copied(),
-            mismatched: self.replica.mismatched.first().copied(),
+            corrupt: self.replica.damage.corrupt.first().copied(),
+            mismatched: self.replica.damage.mismatched.first().copied(),
             fallback: self.fallback(),
         }
     }

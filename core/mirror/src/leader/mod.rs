@@ -538,7 +538,7 @@ impl Leader {
                 session.stage = SessionStage::Paired(invitation);
 
                 self.progress = Progress::default();
-                for &block in &node.replica.corrupt {
+                for &block in &node.replica.damage.corrupt {
                     self.repair_rejected(now, &mut node.io, BlockNo(block));
                 }
             }

@@ -127,6 +127,7 @@ impl Synchronizer {
             })
         };
         let corrupt = replica
+            .damage
             .corrupt
             .iter()
             .flat_map(|&at| io.regions.covering(&(at..at + 1)));

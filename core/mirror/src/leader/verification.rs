@@ -102,7 +102,7 @@ impl Verifications {
             // An earlier session's verification still holds, but the store has continued without the peer
             // since. So only the pages from its newest checkpoint on remain to be verified.
             Some((latest, Verification::Intact))
-                if latest.first_checkpoint <= first_checkpoint && node.replica.corrupt.is_empty() =>
+                if latest.first_checkpoint <= first_checkpoint && node.replica.damage.corrupt.is_empty() =>
             {
                 latest.newest_checkpoint.max(first_checkpoint)
             }
@@ -115,7 +115,7 @@ impl Verifications {
             session: scope.session,
             peer_branch,
             first_checkpoint,
-            newest_checkpoint: node.replica.newest_checkpoint,
+            newest_checkpoint: node.replica.newest.checkpoint,
         });
         node.verifier = Verifier::Running(id);
         node.io.outputs.push_back(Output::Verify {

@@ -13,12 +13,13 @@ impl Mirror {
         let replica = &self.node.replica;
         let wanted = requested.max(self.node.peer_extent());
         let wanted = wanted.min(self.node.io.regions.extended(wanted).store().end);
-        (replica.header().is_some() && wanted > replica.extent().max(replica.allocated)).then_some(wanted)
+        (replica.header().is_some() && wanted > replica.extent().max(replica.file.allocated))
+            .then_some(wanted)
     }
 
     /// The platform has durably extended the open replica to this size.
     pub fn handle_extended(&mut self, blocks: u64) {
-        self.node.replica.allocated = self.node.replica.allocated.max(blocks);
+        self.node.replica.file.allocated = self.node.replica.file.allocated.max(blocks);
     }
 
     /// The store may grow up to this size, because both labels record it.

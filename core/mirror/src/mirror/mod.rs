@@ -164,7 +164,7 @@ impl Mirror {
     /// transfers for it. A replica stays open.
     pub fn handle_vanished(&mut self, now: Instant, device: Device) {
         match device {
-            Device::Copy => self.node.replica.is_file_removed = true,
+            Device::Copy => self.node.replica.file.is_removed = true,
             Device::Witness => self.witness_changed(now, false),
             Device::Undo => {}
         }
@@ -319,8 +319,8 @@ impl Mirror {
     }
 
     fn end_role(&mut self, now: Instant) {
-        self.node.replica.corrupt.clear();
-        self.node.replica.mismatched.clear();
+        self.node.replica.damage.corrupt.clear();
+        self.node.replica.damage.mismatched.clear();
         match core::mem::replace(&mut self.role, Role::Idle) {
             Role::Leader(leader) => leader.end(now, &mut self.node.io),
             Role::Follower(follower) => self.node.io.send(Body::Reply(follower.session, Reply::End)),
@@ -417,7 +417,7 @@ impl Mirror {
             return;
         };
         let is_redundant = header.standing == Standing::Behind || self.node.is_in_sync();
-        if self.node.replica.is_file_removed && is_redundant {
+        if self.node.replica.file.is_removed && is_redundant {
             self.node
                 .replica
                 .fail(&mut self.node.io, ReplicaTrouble::Vanished);
@@ -556,7 +556,7 @@ impl Mirror {
             link,
             ..
         } = &mut self.node;
-        replica.peer = peer;
+        replica.kept.peer = peer;
         replica.poll(now, io);
 
         let header = replica.header();

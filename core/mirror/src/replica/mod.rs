@@ -1,7 +1,9 @@
 //! The local replica: all I/O that the leader or follower role does on it, and its health.
 //!
-//! The replica's *label* holds its replication state, the header (`Head`). A failed write closes the
-//! replica, because the disk's content is then unknown. A failed read affects only its own blocks.
+//! The replica's *label* holds its replication state, the header (`Head`). A replica starts closed. Once the
+//! platform has opened its device, it reads the label, scans the log, and writes the label again. Only then is it
+//! *ready* for a role. A failed write closes it, because the disk's content is then unknown. A failed read affects
+//! only its own blocks.
 //!
 //! - `history`: what the replica contains (C10).
 //! - `label`: verifies and updates the label.
@@ -17,6 +19,7 @@ mod scan;
 mod undo;
 mod writes;
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -29,18 +32,17 @@ pub(crate) use self::reads::ReadPolicy;
 pub(crate) use self::undo::UNDO_RETRY_DELAY;
 
 use self::intent::IntentBitmap;
-use self::label::LabelUpdate;
+use self::label::{LabelIo, Labels};
 use self::reads::Read;
-use self::scan::Scan;
 use self::undo::{Undo, UndoStep};
 use self::writes::QueuedWrite;
-use crate::blocks::{CopyLabel, ReplicaHistories};
+use crate::blocks::CopyLabel;
 use crate::history::{BranchId, History, LogEnd, LogTracker};
 use crate::io::{Device, Io, Output};
 use crate::message::{Blocks, Ticket, UndoPolicy};
 use crate::rank;
 use crate::report::{Fallback, ReplicaTrouble};
-use crate::rules::{Head, Occasion, Standing};
+use crate::rules::{Head, Standing};
 use crate::version::Version;
 
 /// A transfer is slow if it takes longer. The replica is slow if that happens again a second later.
@@ -73,67 +75,94 @@ enum IoPurpose {
 }
 
 /// A replica passes through these in order. A failure closes it again.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum DeviceState {
+#[derive(Debug, Default)]
+enum State {
     #[default]
     Closed,
-    Open,
-    /// This process has written the label. An earlier one may have updated only one of its two copies.
-    Ready,
+    /// The device is open. The first reads of its label are due, or in flight.
+    Opening(Option<LabelIo>),
+    /// The label is known.
+    Open(Box<Labels>),
 }
 
+/// Only `kept` outlives a failure. Everything else describes the device that is open now.
 #[derive(Debug, Default)]
 pub(crate) struct Replica {
-    device: DeviceState,
-    /// The label on the device. `None` until it was read.
-    label: Option<CopyLabel>,
-    /// The label that is being written, or waits to be.
-    pending_label: Option<(CopyLabel, Occasion)>,
-    /// The histories of those two labels.
-    histories: ReplicaHistories,
-    pending_histories: ReplicaHistories,
+    pub(crate) kept: Kept,
+    state: State,
     /// In split brain, the other replica's history, for the next label.
     pub(crate) diverged_peer: Option<History>,
     /// Whether it may lead if it is standalone (C19).
     pub(crate) is_confirmed: bool,
-    /// The branch of a confirmed standalone replica that was closed. Another disk has another one.
-    confirmed_tip: Option<BranchId>,
-    log: LogTracker,
-    /// How far this process has seen the disk acknowledge the log.
-    durable_end: LogEnd,
-    /// The log has ended before that, or before a committed record, and no resync has ended since.
-    has_lost_writes: bool,
     /// Whether this process has recorded a pairing, and so knows what the replica has acknowledged in it.
     pub(crate) has_paired: bool,
-    scan: Option<Scan>,
-    update: Option<LabelUpdate>,
-    /// When the label was last probed, and last written.
-    probed_at: Option<Instant>,
-    written_at: Option<Instant>,
-    /// The I/O in flight, and when each began.
-    transfers: BTreeMap<IoId, (IoPurpose, Instant)>,
-    /// The writes that wait for their bitmap marks, or for the undo file.
-    queue: BTreeMap<Ticket, QueuedWrite>,
-    completions: VecDeque<Completion>,
+    log: LogState,
+    transfers: Transfers,
     pub(crate) intent: IntentBitmap,
     undo: Undo,
     /// The undo policy of the latest session.
     pub(crate) undo_policy: UndoPolicy,
-    /// Blocks whose reads fail slowly, and when that was found.
-    slow_bad_blocks: BTreeMap<u64, Instant>,
-    /// The highest sequence number of a checkpoint record that the current leadership has read or written.
-    pub(crate) newest_checkpoint: u64,
-    /// Likewise, the highest [generation](ostrakon_core::store) in any block.
-    newest_generation: Option<u64>,
+    pub(crate) newest: NewestVersions,
+    pub(crate) file: FileState,
+    pub(crate) damage: Damage,
+}
+
+/// What is still true after the device was closed.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Kept {
     /// The peer's address, for the next label.
     pub(crate) peer: Option<SocketAddr>,
     /// The times of the first and last slow transfer in the current slow period.
     slow: Option<(Instant, Instant)>,
+    /// Why the replica was closed, until it is ready again.
     fault: Option<ReplicaTrouble>,
-    /// The size in blocks to which the platform has extended the replica since opening it.
+    /// The branch of a confirmed standalone replica that was closed. Another disk has another one.
+    confirmed_tip: Option<BranchId>,
+}
+
+/// What is known about the store's log on this replica.
+#[derive(Debug, Default)]
+struct LogState {
+    /// Follows the blocks that were sent to the disk.
+    tracker: LogTracker,
+    /// How far this process has seen the disk acknowledge the log.
+    durable_end: LogEnd,
+    /// The log has ended before that, or before a committed record, and no resync has ended since.
+    has_lost_writes: bool,
+}
+
+#[derive(Debug, Default)]
+struct Transfers {
+    /// The writes that wait for their bitmap marks, or for the undo file.
+    queue: BTreeMap<Ticket, QueuedWrite>,
+    /// The I/O in flight, and when each began.
+    in_flight: BTreeMap<IoId, (IoPurpose, Instant)>,
+    /// The results that the role has yet to take.
+    completions: VecDeque<Completion>,
+}
+
+/// The highest versions that the current leadership has read or written.
+#[derive(Debug, Default)]
+pub(crate) struct NewestVersions {
+    /// The sequence number of a checkpoint record.
+    pub(crate) checkpoint: u64,
+    /// The [generation](ostrakon_core::store) in any block.
+    generation: Option<u64>,
+}
+
+/// What the platform has reported about the open file.
+#[derive(Debug, Default)]
+pub(crate) struct FileState {
+    /// The size in blocks to which it has extended the file.
     pub(crate) allocated: u64,
-    /// The path no longer names the open file.
-    pub(crate) is_file_removed: bool,
+    /// The path no longer names the file.
+    pub(crate) is_removed: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Damage {
+    /// Blocks whose reads fail slowly, and when that was found.
+    slow_bad_blocks: BTreeMap<u64, Instant>,
     /// Blocks that the store of this host has found corrupt, and that nothing has replaced since.
     pub(crate) corrupt: BTreeSet<u64>,
     /// Blocks that differ from the peer's or cannot be compared, where neither is provably newer (C13).
@@ -149,54 +178,82 @@ fn newest_checkpoint_in(io: &Io, first: u64, bytes: &[u8]) -> Option<u64> {
     (first..).zip(bytes.chunks(BLOCK_BYTES)).filter_map(seq).max()
 }
 
+impl Transfers {
+    fn track(&mut self, now: Instant, id: IoId, purpose: IoPurpose) {
+        self.in_flight.insert(id, (purpose, now));
+    }
+
+    fn purposes(&self) -> impl Iterator<Item = &IoPurpose> {
+        self.in_flight.values().map(|(purpose, _)| purpose)
+    }
+}
+
 impl Replica {
     pub(crate) fn closed(fault: ReplicaTrouble) -> Self {
-        Self {
-            fault: Some(fault),
-            ..Self::default()
+        let mut replica = Self::default();
+        replica.kept.fault = Some(fault);
+        replica
+    }
+
+    const fn labels(&self) -> Option<&Labels> {
+        match &self.state {
+            State::Open(labels) => Some(labels),
+            State::Closed | State::Opening(_) => None,
         }
+    }
+
+    const fn labels_mut(&mut self) -> Option<&mut Labels> {
+        match &mut self.state {
+            State::Open(labels) => Some(labels),
+            State::Closed | State::Opening(_) => None,
+        }
+    }
+
+    /// The label on the device.
+    fn label(&self) -> Option<CopyLabel> {
+        Some(self.labels()?.stored)
     }
 
     fn note_generations(&mut self, io: &Io, first: u64, bytes: &[u8]) {
         for (at, block) in (first..).zip(bytes.chunks(BLOCK_BYTES)) {
             let generation = Version::of(block).and_then(Version::generation);
-            if generation > self.newest_generation && io.settings.is_intact(at, block) {
-                self.newest_generation = generation;
+            if generation > self.newest.generation && io.settings.is_intact(at, block) {
+                self.newest.generation = generation;
             }
         }
     }
 
     pub(crate) fn note_corrupt(&mut self, block: BlockNo) {
-        if self.corrupt.len() < CORRUPT_MAX {
-            self.corrupt.insert(block.0);
+        if self.damage.corrupt.len() < CORRUPT_MAX {
+            self.damage.corrupt.insert(block.0);
         }
     }
 
     /// Resets the highest versions seen: in earlier roles they may have come from an abandoned history.
-    pub(crate) const fn forget_versions(&mut self) {
-        self.newest_checkpoint = 0;
-        self.newest_generation = None;
+    pub(crate) fn forget_versions(&mut self) {
+        self.newest = NewestVersions::default();
     }
 
     /// Whether this version is so far ahead that the peer must have been promoted (C16).
     pub(crate) fn is_leap_ahead(&self, theirs: Option<Version>) -> bool {
-        (theirs.and_then(Version::generation).zip(self.newest_generation))
+        (theirs.and_then(Version::generation).zip(self.newest.generation))
             .is_some_and(|(theirs, ours)| rank::is_leap_ahead(theirs, ours))
     }
 
     /// The last header written. `None` while the replica is unusable.
     pub(crate) fn header(&self) -> Option<Head> {
-        self.is_ready().then_some(self.label?.head)
+        self.is_ready().then_some(self.label()?.head)
     }
 
     fn is_ready(&self) -> bool {
-        self.device == DeviceState::Ready
+        self.labels().is_some_and(Labels::is_written)
     }
 
     /// The header, or `None` while an update or a scan is pending. Every state change waits for this, because a crash
     /// during the update may leave either header.
     pub(crate) fn settled_header(&self) -> Option<Head> {
-        if self.pending_label.is_some() || self.scan.is_some() {
+        let labels = self.labels()?;
+        if labels.next.is_some() || labels.scan.is_some() {
             return None;
         }
         self.header()
@@ -204,7 +261,7 @@ impl Replica {
 
     /// The size in blocks that the label records after online growth, or else 0.
     pub(crate) fn extent(&self) -> u64 {
-        self.label.map_or(0, |label| label.extent)
+        self.label().map_or(0, |label| label.extent)
     }
 
     pub(crate) fn state(&self) -> Option<Standing> {
@@ -215,21 +272,18 @@ impl Replica {
     pub(crate) fn is_standalone(&self) -> bool {
         self.state() == Some(Standing::Alone)
             && self
-                .pending_label
-                .is_none_or(|(next, _)| next.head.standing == Standing::Alone)
+                .labels()
+                .is_some_and(|labels| labels.newest().head.standing == Standing::Alone)
     }
 
     /// Whether the label records split brain, or is about to (C14).
     pub(crate) fn has_diverged(&self) -> bool {
-        self.pending_label
-            .map(|(next, _)| next)
-            .or(self.label)
-            .is_some_and(|label| label.has_diverged)
+        self.labels().is_some_and(|labels| labels.newest().has_diverged)
     }
 
     /// Whether the label says that the replica is consistent, perhaps through its undo file.
     pub(crate) fn keeps_consistent_state(&self) -> bool {
-        self.label
+        self.label()
             .is_some_and(|label| label.is_consistent || label.undo.is_some())
     }
 
@@ -246,25 +300,31 @@ impl Replica {
     }
 
     pub(crate) fn is_slow(&self) -> bool {
-        self.slow
+        self.kept
+            .slow
             .is_some_and(|(first, last)| last.since(first) >= SLOW_AFTER)
     }
 
     pub(crate) fn fault(&self) -> Option<ReplicaTrouble> {
-        let vanished = self.is_file_removed.then_some(ReplicaTrouble::Vanished);
-        self.fault
-            .or(vanished)
-            .or(self.has_lost_writes.then_some(ReplicaTrouble::LostWrites))
-            .or(self.is_slow().then_some(ReplicaTrouble::Slow))
+        if self.kept.fault.is_some() {
+            self.kept.fault
+        } else if self.file.is_removed {
+            Some(ReplicaTrouble::Vanished)
+        } else if self.log.has_lost_writes {
+            Some(ReplicaTrouble::LostWrites)
+        } else {
+            self.is_slow().then_some(ReplicaTrouble::Slow)
+        }
     }
 
     pub(crate) fn opened(&mut self) {
+        self.restart_in(State::Opening(None));
+    }
+
+    fn restart_in(&mut self, state: State) {
         *self = Self {
-            device: DeviceState::Open,
-            peer: self.peer,
-            slow: self.slow,
-            fault: self.fault,
-            confirmed_tip: self.confirmed_tip,
+            kept: self.kept,
+            state,
             ..Self::default()
         };
     }
@@ -273,39 +333,30 @@ impl Replica {
     /// failed write is never acknowledged. The platform reopens it, and the label is then read again.
     pub(crate) fn fail(&mut self, io: &mut Io, fault: ReplicaTrouble) {
         // If the same disk returns, its tip shows that it needs no new confirmation to lead (C19).
-        let confirmed_tip = match (self.label, &self.histories.own) {
-            (Some(label), Some(own)) if self.is_confirmed && label.head.standing == Standing::Alone => {
-                Some(own.tip)
-            }
-            _ => self.confirmed_tip,
-        };
-        *self = Self {
-            confirmed_tip,
-            peer: self.peer,
-            slow: self.slow,
-            ..Self::closed(fault)
-        };
+        if let State::Open(labels) = &self.state
+            && let Some(own) = &labels.histories.own
+            && self.is_confirmed
+            && labels.stored.head.standing == Standing::Alone
+        {
+            self.kept.confirmed_tip = Some(own.tip);
+        }
+
+        self.kept.fault = Some(fault);
+        self.restart_in(State::Closed);
         io.outputs.push_back(Output::Reopen);
-    }
-
-    fn track(&mut self, now: Instant, id: IoId, purpose: IoPurpose) {
-        self.transfers.insert(id, (purpose, now));
-    }
-
-    fn purposes(&self) -> impl Iterator<Item = &IoPurpose> {
-        self.transfers.values().map(|(purpose, _)| purpose)
     }
 
     pub(crate) fn can_write_in_background(&self) -> bool {
         self.is_ready()
             && !self
+                .transfers
                 .purposes()
                 .any(|purpose| matches!(purpose, IoPurpose::Background))
     }
 
     /// Only for blocks outside the store.
     pub(crate) fn write_in_background(&mut self, now: Instant, io: &mut Io, first: BlockNo, bytes: Vec<u8>) {
-        self.track(
+        self.transfers.track(
             now,
             io.write(Device::Copy, first, bytes, false),
             IoPurpose::Background,
@@ -313,12 +364,12 @@ impl Replica {
     }
 
     pub(crate) fn next_completion(&mut self) -> Option<Completion> {
-        self.completions.pop_front()
+        self.transfers.completions.pop_front()
     }
 
     /// Handles an I/O completion from the replica or its undo file.
     pub(crate) fn handle(&mut self, now: Instant, io: &mut Io, id: IoId, outcome: DiskOutcome<'_>) {
-        let Some((purpose, begun)) = self.transfers.remove(&id) else {
+        let Some((purpose, begun)) = self.transfers.in_flight.remove(&id) else {
             return;
         };
         let bytes: Result<&[u8], DiskError> = match outcome {
@@ -335,42 +386,37 @@ impl Replica {
             _ => true,
         };
         if is_slow && shows_disk_speed {
-            self.slow = Some((self.slow.map_or(now, |(first, _)| first), now));
+            self.kept.slow = Some((self.kept.slow.map_or(now, |(first, _)| first), now));
         }
 
-        // The order matters: the arms above `(_, Err(_))` handle their own errors, and those below it
-        // see only successes.
         match (purpose, bytes) {
             (IoPurpose::Read(read), _) => self.continue_read(now, io, read, bytes, is_slow),
-            // On a timeout, reopen the replica and keep the undo file: it holds the only consistent state.
-            (
-                IoPurpose::Undo(UndoStep::Create | UndoStep::Lookup(..) | UndoStep::Save(_)),
-                Err(DiskError::TimedOut),
-            ) => self.fail(io, ReplicaTrouble::Fails),
-            (IoPurpose::Undo(step), _) => self.continue_undo(now, io, step, bytes.ok()),
-            // A bad label block reads as empty, because the label has a second copy.
-            (IoPurpose::LabelRead(index), Ok(_) | Err(DiskError::Medium)) => {
-                self.label_read(index, bytes.unwrap_or_default());
-            }
-            (_, Err(_)) => self.fail(io, ReplicaTrouble::Fails),
-            (IoPurpose::Write(ticket, blocks), _) => {
+            (IoPurpose::Undo(step), _) => self.continue_undo(now, io, step, bytes),
+            (IoPurpose::LabelRead(index), _) => self.label_read(io, index, bytes),
+            (IoPurpose::Write(ticket, blocks), Ok(_)) => {
                 self.forget_bad_blocks(&blocks);
-                self.completions.push_back((ticket, Ok(Blocks::default())));
+                self.transfers
+                    .completions
+                    .push_back((ticket, Ok(Blocks::default())));
             }
-            (IoPurpose::LabelStep, _) => self.label_step_done(),
-            (IoPurpose::Bitmap, _) => {
+            (IoPurpose::LabelStep, Ok(_)) => self.label_step_done(),
+            (IoPurpose::Bitmap, Ok(_)) => {
                 let point = self.intent.end_write();
-                self.completions
+                self.transfers
+                    .completions
                     .extend(point.map(|ticket| (ticket, Ok(Blocks::default()))));
             }
             // The flush has completed, so the bitmap may now record the point (C11).
-            (IoPurpose::SyncPointFlush(ticket), _) => self.intent.commit_point(ticket),
-            (IoPurpose::Background, _) => {}
+            (IoPurpose::SyncPointFlush(ticket), Ok(_)) => self.intent.commit_point(ticket),
+            (IoPurpose::Background, Ok(_)) => {}
+            (_, Err(_)) => self.fail(io, ReplicaTrouble::Fails),
         }
     }
 
     pub(crate) fn poll(&mut self, now: Instant, io: &mut Io) {
-        self.slow.take_if(|(_, last)| now.since(*last) >= SLOW_COOLDOWN);
+        self.kept
+            .slow
+            .take_if(|(_, last)| now.since(*last) >= SLOW_COOLDOWN);
         self.poll_label(now, io);
         self.poll_scan(now, io);
         self.poll_writes(now, io);

@@ -90,9 +90,10 @@ impl Replica {
         blocks: Range<u64>,
         policy: ReadPolicy,
     ) {
-        self.slow_bad_blocks
+        self.damage
+            .slow_bad_blocks
             .retain(|_, at| now.since(*at) < BAD_BLOCK_TIME);
-        let has_known_bad = self.slow_bad_blocks.range(blocks.clone()).next().is_some();
+        let has_known_bad = self.damage.slow_bad_blocks.range(blocks.clone()).next().is_some();
         let step = match policy {
             // A read of the whole range would stall on the known bad block, so go block by block.
             ReadPolicy::SkipKnownBad if has_known_bad => Step::Control {
@@ -119,7 +120,7 @@ impl Replica {
             Step::Single { at, .. } => (BlockNo(at), 1),
             Step::Control { .. } => (LABELS[0], 1),
         };
-        self.track(
+        self.transfers.track(
             now,
             io.read(Device::Copy, first, count),
             IoPurpose::Read(Read { step, ..read }),
@@ -137,7 +138,8 @@ impl Replica {
         let first = read.blocks.start;
         match (read.step, bytes) {
             (Step::All, Ok(bytes)) => {
-                self.slow_bad_blocks
+                self.damage
+                    .slow_bad_blocks
                     .retain(|block, _| !read.blocks.contains(block));
                 let blocks = Blocks {
                     bytes: bytes.to_vec(),
@@ -165,8 +167,8 @@ impl Replica {
                 },
                 Ok(_) | Err(DiskError::Medium),
             ) => {
-                if !read.is_overwritten && self.slow_bad_blocks.len() < BAD_BLOCKS_MAX {
-                    self.slow_bad_blocks.insert(at, now);
+                if !read.is_overwritten && self.damage.slow_bad_blocks.len() < BAD_BLOCKS_MAX {
+                    self.damage.slow_bad_blocks.insert(at, now);
                 }
                 self.read_block_by_block(now, io, read, at + 1, 0);
             }
@@ -206,8 +208,9 @@ impl Replica {
             read.found = Blocks::unreadable(read.count());
         }
 
-        let is_due =
-            |at: &u64| read.policy != ReadPolicy::SkipKnownBad || !self.slow_bad_blocks.contains_key(at);
+        let is_due = |at: &u64| {
+            read.policy != ReadPolicy::SkipKnownBad || !self.damage.slow_bad_blocks.contains_key(at)
+        };
         match (from..read.blocks.end).find(is_due) {
             Some(at) => {
                 let failures = if at == from { failures } else { 0 };
@@ -224,13 +227,13 @@ impl Replica {
         if let Ok(blocks) = &result {
             self.note_generations(io, read.blocks.start, &blocks.bytes);
             if let Some(seq) = newest_checkpoint_in(io, read.blocks.start, &blocks.bytes) {
-                self.newest_checkpoint = self.newest_checkpoint.max(seq);
+                self.newest.checkpoint = self.newest.checkpoint.max(seq);
                 self.intent.checkpoint_read(seq);
             }
         }
 
         match read.reader {
-            Reader::Role(ticket) => self.completions.push_back((ticket, result)),
+            Reader::Role(ticket) => self.transfers.completions.push_back((ticket, result)),
             Reader::Undo { key, is_repeated } => self.old_blocks_read(now, io, key, is_repeated, result),
             Reader::Scan => self.scan_read(now, io, read.blocks.start, result),
         }
@@ -238,13 +241,15 @@ impl Replica {
 
     /// Whether reads of this block have recently timed out or failed slowly. That may be transient.
     pub(crate) fn fails_slowly(&self, block: u64) -> bool {
-        self.slow_bad_blocks.contains_key(&block)
+        self.damage.slow_bad_blocks.contains_key(&block)
     }
 
     /// A disk remaps a bad sector when it is written.
     pub(super) fn forget_bad_blocks(&mut self, written: &Range<u64>) {
-        self.slow_bad_blocks.retain(|block, _| !written.contains(block));
-        for (purpose, _) in self.transfers.values_mut() {
+        self.damage
+            .slow_bad_blocks
+            .retain(|block, _| !written.contains(block));
+        for (purpose, _) in self.transfers.in_flight.values_mut() {
             if let IoPurpose::Read(read) = purpose {
                 read.is_overwritten |= read.blocks.start < written.end && written.start < read.blocks.end;
             }

@@ -12,6 +12,7 @@ use ostrakon_core::{DiskError, Instant};
 
 use super::Replica;
 use super::intent::IntentBitmap;
+use super::label::Labels;
 use super::reads::{ReadPolicy, Reader};
 use crate::history::{LogTracker, Position};
 use crate::io::Io;
@@ -38,18 +39,29 @@ impl Replica {
     /// starts no write until it is settled again.
     pub(crate) fn scan_log(&mut self, io: &Io) {
         if io.rules().hold(Rule::LogEnd) {
-            self.scan = Some(Scan::default());
+            self.set_scan(Some(Scan::default()));
         }
+    }
+
+    fn set_scan(&mut self, scan: Option<Scan>) {
+        if let Some(labels) = self.labels_mut() {
+            labels.scan = scan;
+        }
+    }
+
+    fn scan_mut(&mut self) -> Option<&mut Scan> {
+        self.labels_mut()?.scan.as_mut()
     }
 
     /// Whether the store cannot recover, because a block in the middle of its log is lost.
     pub(crate) const fn has_log_gap(&self) -> bool {
-        self.log.has_gap
+        self.log.tracker.has_gap
     }
 
     pub(super) fn poll_scan(&mut self, now: Instant, io: &mut Io) {
-        let is_idle = io.rules().may_take_role(self.has_writes_in_flight()) && self.queue.is_empty();
-        if let Some(scan) = &mut self.scan
+        let is_idle = io.rules().may_take_role(self.transfers.has_writes_in_flight())
+            && self.transfers.queue.is_empty();
+        if let Some(scan) = self.scan_mut()
             && is_idle
             && !scan.has_begun
         {
@@ -65,7 +77,7 @@ impl Replica {
         first: u64,
         result: Result<Blocks, DiskError>,
     ) {
-        let (Ok(blocks), Some(scan)) = (result, &mut self.scan) else {
+        let (Ok(blocks), Some(scan)) = (result, self.scan_mut()) else {
             return self.fail(io, ReplicaTrouble::Fails);
         };
 
@@ -76,7 +88,12 @@ impl Replica {
 
     /// Reads the next blocks that the scan needs, or ends it.
     fn continue_scan(&mut self, now: Instant, io: &mut Io) {
-        let (Some(scan), Some(label)) = (&self.scan, self.label) else {
+        let Some(&Labels {
+            scan: Some(ref scan),
+            stored: label,
+            ..
+        }) = self.labels()
+        else {
             return;
         };
 
@@ -96,10 +113,10 @@ impl Replica {
                 self.begin_read(now, io, Reader::Scan, blocks, ReadPolicy::SkipKnownBad);
             }
             Ok(log) if !scan.is_repeated && self.lacks_durable_records(io, &log) => {
-                self.scan = Some(Scan {
+                self.set_scan(Some(Scan {
                     is_repeated: true,
                     ..Scan::default()
-                });
+                }));
             }
             Ok(log) => self.end_scan(io, label.head, log),
         }
@@ -107,11 +124,12 @@ impl Replica {
 
     /// The position in the label, or the later one that this process has followed.
     fn known_position(&self) -> Position {
-        (self.histories.own.as_ref()).map_or_else(Position::default, |history| history.position)
+        let history = self.labels().and_then(|labels| labels.histories.own.as_ref());
+        history.map_or_else(Position::default, |history| history.position)
     }
 
     fn is_out_of_date(&self) -> bool {
-        self.label
+        self.label()
             .is_none_or(|label| label.head.standing == Standing::Behind)
     }
 
@@ -119,11 +137,11 @@ impl Replica {
         // The peer of a paired replica has the whole log. A standalone one needs the records behind a gap, so it
         // waits for a repair (C9).
         let is_paired = self
-            .label
+            .label()
             .is_some_and(|label| label.head.standing == Standing::Paired);
         let is_short = (is_paired && log.has_gap)
             || log.position.falls_short_of(self.known_position())
-            || log.end.falls_short_of(self.durable_end);
+            || log.end.falls_short_of(self.log.durable_end);
         is_short && !self.is_out_of_date() && io.rules().hold(Rule::LogEnd)
     }
 
@@ -137,13 +155,14 @@ impl Replica {
             position.committed = known.committed.min(position.logged).max(position.committed);
         }
 
-        self.scan = None;
+        self.set_scan(None);
         // A running store without a readable checkpoint record writes its next one from memory.
         if log.position != Position::default() || !self.is_ready() {
-            self.log = log;
+            self.log.tracker = log;
         }
-        self.log.position = position;
-        if let Some(history) = &mut self.histories.own
+        self.log.tracker.position = position;
+        if let Some(labels) = self.labels_mut()
+            && let Some(history) = &mut labels.histories.own
             && is_current
             && io.rules().hold(Rule::LogEnd)
         {
@@ -152,7 +171,7 @@ impl Replica {
         self.update_position();
 
         if has_lost_writes {
-            self.has_lost_writes = true;
+            self.log.has_lost_writes = true;
             // The bitmap may have no marks for the lost blocks, so the next resync must compare everything.
             self.intent = IntentBitmap::empty(io.random_id());
             // A paired replica has acknowledged nothing without its peer, so it may still consent (C5). A

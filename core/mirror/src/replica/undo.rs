@@ -13,8 +13,8 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{BlockNo, DiskError, Duration, Instant};
 
 use super::reads::{ReadPolicy, Reader};
-use super::{IoPurpose, Replica};
-use crate::blocks::{UNDO_HEADER, UndoHeader, UndoId, store};
+use super::{IoPurpose, Replica, Transfers};
+use crate::blocks::{CopyLabel, UNDO_HEADER, UndoHeader, UndoId, store};
 use crate::io::{Device, Io};
 use crate::message::{Blocks, Ticket, UndoPolicy};
 use crate::report::ReplicaTrouble;
@@ -50,6 +50,31 @@ pub(super) struct Undo {
 }
 
 impl Undo {
+    /// Creates the file before a label names it, or verifies the one of an earlier process or failed session.
+    /// `label` is the one on the device.
+    pub(super) fn prepare(
+        &mut self,
+        now: Instant,
+        io: &mut Io,
+        transfers: &mut Transfers,
+        label: &CopyLabel,
+        id: UndoId,
+    ) {
+        *self = Self {
+            is_suspect: self.is_suspect,
+            ..Self::default()
+        };
+        if label.undo == Some(id) {
+            let read = io.read(Device::Undo, UNDO_HEADER, 1);
+            return transfers.track(now, read, IoPurpose::Undo(UndoStep::Verify(id)));
+        }
+
+        let blocks = store(&io.settings.state.geometry).end.max(label.extent);
+        let header = io.settings.codec.undo_header(UndoHeader { id, blocks }).to_vec();
+        let write = io.write(Device::Undo, UNDO_HEADER, header, true);
+        transfers.track(now, write, IoPurpose::Undo(UndoStep::Create));
+    }
+
     const fn fail(&mut self, policy: UndoPolicy) {
         self.is_suspect = true;
         match policy {
@@ -68,7 +93,7 @@ impl Undo {
 impl Replica {
     /// The undo file that the label names.
     pub(super) fn undo_id(&self) -> Option<UndoId> {
-        self.label?.undo
+        self.label()?.undo
     }
 
     pub(crate) const fn waits_for_undo(&self) -> bool {
@@ -80,29 +105,6 @@ impl Replica {
         self.undo.is_suspect && self.undo_policy == UndoPolicy::Required
     }
 
-    /// Creates the file before a label names it, or verifies the one of an earlier process or failed session.
-    pub(super) fn prepare_undo(&mut self, now: Instant, io: &mut Io, id: UndoId) {
-        self.undo = Undo {
-            is_suspect: self.undo.is_suspect,
-            ..Undo::default()
-        };
-        if self.undo_id() == Some(id) {
-            return self.track(
-                now,
-                io.read(Device::Undo, UNDO_HEADER, 1),
-                IoPurpose::Undo(UndoStep::Verify(id)),
-            );
-        }
-
-        let blocks = store(&io.settings.state.geometry).end.max(self.extent());
-        let header = io.settings.codec.undo_header(UndoHeader { id, blocks }).to_vec();
-        self.track(
-            now,
-            io.write(Device::Undo, UNDO_HEADER, header, true),
-            IoPurpose::Undo(UndoStep::Create),
-        );
-    }
-
     /// Discards the undo file once the label no longer names it. That need not be durable, because nothing
     /// uses a file that no label names.
     pub(super) fn remove_unused_undo(&mut self, now: Instant, io: &mut Io) {
@@ -110,12 +112,13 @@ impl Replica {
             self.undo.saved.clear();
             self.undo.is_suspect = self.undo.is_blocking;
             let id = io.write(Device::Undo, UNDO_HEADER, vec![0; BLOCK_BYTES], false);
-            self.track(now, id, IoPurpose::Undo(UndoStep::Remove));
+            self.transfers.track(now, id, IoPurpose::Undo(UndoStep::Remove));
         }
     }
 
     pub(super) fn is_removing_undo(&self) -> bool {
-        self.purposes()
+        self.transfers
+            .purposes()
             .any(|purpose| matches!(purpose, IoPurpose::Undo(UndoStep::Remove)))
     }
 
@@ -140,7 +143,7 @@ impl Replica {
 
     /// The undo file and the blocks of a write that still waits for them to be saved.
     fn unsaved(&self, key: Ticket) -> Option<(UndoId, Range<u64>)> {
-        Some((self.undo_id()?, self.queue.get(&key)?.blocks.clone()))
+        Some((self.undo_id()?, self.transfers.queue.get(&key)?.blocks.clone()))
     }
 
     pub(super) fn old_blocks_read(
@@ -172,11 +175,24 @@ impl Replica {
         // An earlier write, perhaps before a crash, may have saved and overwritten these blocks. `old` is
         // then already resync data, and must not replace their entries.
         let id = io.read(Device::Undo, BlockNo(blocks.start), old.count() as u32);
-        self.track(now, id, IoPurpose::Undo(UndoStep::Lookup(key, old)));
+        self.transfers
+            .track(now, id, IoPurpose::Undo(UndoStep::Lookup(key, old)));
     }
 
-    /// `bytes` is `None` if the transfer has failed.
-    pub(super) fn continue_undo(&mut self, now: Instant, io: &mut Io, step: UndoStep, bytes: Option<&[u8]>) {
+    pub(super) fn continue_undo(
+        &mut self,
+        now: Instant,
+        io: &mut Io,
+        step: UndoStep,
+        result: Result<&[u8], DiskError>,
+    ) {
+        // On a timeout, reopen the replica and keep the undo file: it holds the only consistent state.
+        let is_saving = matches!(step, UndoStep::Create | UndoStep::Lookup(..) | UndoStep::Save(_));
+        if is_saving && result == Err(DiskError::TimedOut) {
+            return self.fail(io, ReplicaTrouble::Fails);
+        }
+
+        let bytes = result.ok();
         match (step, bytes) {
             (UndoStep::Create, _) => {
                 if bytes.is_none() {
@@ -198,7 +214,7 @@ impl Replica {
             }
             (UndoStep::Lookup(key, old), Some(entries)) => self.save(now, io, key, old, entries),
             (UndoStep::Save(key), Some(_)) => {
-                let Some(write) = self.queue.get_mut(&key) else {
+                let Some(write) = self.transfers.queue.get_mut(&key) else {
                     return;
                 };
                 // The entries are durable, so the write may start. A crash before it lands is harmless: a
@@ -236,7 +252,7 @@ impl Replica {
             };
         }
 
-        self.track(
+        self.transfers.track(
             now,
             io.write(Device::Undo, first, old.bytes, true),
             IoPurpose::Undo(UndoStep::Save(key)),

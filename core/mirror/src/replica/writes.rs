@@ -9,7 +9,7 @@ use core::ops::Range;
 use ostrakon_core::{BlockNo, Instant};
 
 use super::undo::UndoStep;
-use super::{IoPurpose, Replica, newest_checkpoint_in};
+use super::{IoPurpose, Replica, Transfers, newest_checkpoint_in};
 use crate::blocks::{BITMAP, blocks_in};
 use crate::io::{Device, Io};
 use crate::message::{SyncPoint, Ticket};
@@ -26,6 +26,13 @@ pub(super) struct QueuedWrite {
     pub(super) is_saved: bool,
 }
 
+impl Transfers {
+    pub(super) fn has_writes_in_flight(&self) -> bool {
+        self.purposes()
+            .any(|purpose| matches!(purpose, IoPurpose::Write(..) | IoPurpose::Undo(UndoStep::Save(_))))
+    }
+}
+
 impl Replica {
     /// Queues a write. A later [`poll`](Self::poll) issues it.
     pub(crate) fn write(
@@ -38,20 +45,20 @@ impl Replica {
         durable: bool,
     ) {
         let blocks = first..first + u64::from(blocks_in(&bytes));
-        self.corrupt.retain(|block| !blocks.contains(block));
-        self.mismatched.retain(|block| !blocks.contains(block));
+        self.damage.corrupt.retain(|block| !blocks.contains(block));
+        self.damage.mismatched.retain(|block| !blocks.contains(block));
         self.intent.mark(io.regions.covering(&blocks));
 
         self.note_generations(io, first, &bytes);
         self.observe_write(io, first, &bytes);
         if let Some(seq) = newest_checkpoint_in(io, first, &bytes) {
-            self.newest_checkpoint = self.newest_checkpoint.max(seq);
+            self.newest.checkpoint = self.newest.checkpoint.max(seq);
             self.intent.checkpoint_written(seq);
         }
 
         let key = io.ticket();
         let is_saved = self.begin_saving(now, io, key, &blocks);
-        self.queue.insert(
+        self.transfers.queue.insert(
             key,
             QueuedWrite {
                 ticket,
@@ -64,7 +71,8 @@ impl Replica {
     }
 
     pub(crate) fn flush(&mut self, now: Instant, io: &mut Io, ticket: Ticket) {
-        self.track(now, io.flush(Device::Copy), IoPurpose::Write(ticket, 0..0));
+        self.transfers
+            .track(now, io.flush(Device::Copy), IoPurpose::Write(ticket, 0..0));
     }
 
     /// Flushes, and then records a sync point: a position in the write stream from which a resync can
@@ -79,12 +87,12 @@ impl Replica {
         mut marks: Regions,
     ) {
         if io.rules().hold(Rule::KeepOpenWrites) {
-            let issued = self.purposes().filter_map(|purpose| match purpose {
+            let issued = self.transfers.purposes().filter_map(|purpose| match purpose {
                 IoPurpose::Write(_, blocks) => Some(blocks),
                 _ => None,
             });
 
-            let unfinished = issued.chain(self.queue.values().map(|write| &write.blocks));
+            let unfinished = issued.chain(self.transfers.queue.values().map(|write| &write.blocks));
             marks.extend(unfinished.flat_map(|blocks| io.regions.covering(blocks)));
         }
 
@@ -92,7 +100,8 @@ impl Replica {
         // from before it, which a resync from this point would not compare (C11).
         self.intent.begin_point(ticket, point, marks);
         if io.rules().hold(Rule::FlushSyncPoint) {
-            self.track(now, io.flush(Device::Copy), IoPurpose::SyncPointFlush(ticket));
+            self.transfers
+                .track(now, io.flush(Device::Copy), IoPurpose::SyncPointFlush(ticket));
         } else {
             self.intent.commit_point(ticket);
         }
@@ -100,29 +109,25 @@ impl Replica {
 
     /// Drops the unissued writes of a role that has ended.
     pub(crate) fn cancel_queued_writes(&mut self) {
-        self.queue.clear();
-    }
-
-    pub(super) fn has_writes_in_flight(&self) -> bool {
-        self.purposes()
-            .any(|purpose| matches!(purpose, IoPurpose::Write(..) | IoPurpose::Undo(UndoStep::Save(_))))
+        self.transfers.queue.clear();
     }
 
     pub(super) fn poll_writes(&mut self, now: Instant, io: &mut Io) {
         let is_writing_bitmap = self
+            .transfers
             .purposes()
             .any(|purpose| matches!(purpose, IoPurpose::Bitmap));
         // One bitmap write at a time: of two, the older could land last, and erase marks.
         if !is_writing_bitmap && let Some((id, bitmap)) = self.intent.begin_write() {
             let block = io.settings.codec.bitmap(id, bitmap).to_vec();
-            self.track(
+            self.transfers.track(
                 now,
                 io.write(Device::Copy, BITMAP, block, true),
                 IoPurpose::Bitmap,
             );
         }
 
-        for (key, write) in core::mem::take(&mut self.queue) {
+        for (key, write) in core::mem::take(&mut self.transfers.queue) {
             // C11: the mark is durable before the data is written. A crash between them costs one needless
             // comparison. In the opposite order, the replicas could differ in a region that no resync
             // compares.
@@ -137,9 +142,10 @@ impl Replica {
                     write.bytes,
                     write.durable,
                 );
-                self.track(now, id, IoPurpose::Write(write.ticket, write.blocks));
+                self.transfers
+                    .track(now, id, IoPurpose::Write(write.ticket, write.blocks));
             } else {
-                self.queue.insert(key, write);
+                self.transfers.queue.insert(key, write);
             }
         }
     }

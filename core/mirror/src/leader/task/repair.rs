@@ -61,7 +61,7 @@ impl Task {
     /// Chooses between an intact local block and the peer's differing one, by their versions (C13).
     fn arbitrate(&self, context: &Context<'_>, peer: Peer, index: usize, theirs: Option<Version>) -> Repair {
         let checkpoints = Checkpoints {
-            newest: context.replica.newest_checkpoint,
+            newest: context.replica.newest.checkpoint,
             // Another history's checkpoint numbers do not show what this disk once had (C13).
             shared: if peer.lineage == Lineage::Shared {
                 context.replica.intent.shared_checkpoint()
@@ -87,6 +87,7 @@ impl Task {
     fn is_rejected(&self, context: &Context<'_>, index: usize) -> bool {
         context
             .replica
+            .damage
             .corrupt
             .contains(&(self.blocks.start + index as u64))
     }
@@ -96,7 +97,7 @@ impl Task {
         let at = self.blocks.start + index as u64;
         let replica = &context.replica;
         !self.is_rejected(context, index)
-            && (replica.mismatched.contains(&at) || (!peer.is_in_sync && replica.fails_slowly(at)))
+            && (replica.damage.mismatched.contains(&at) || (!peer.is_in_sync && replica.fails_slowly(at)))
     }
 
     /// Whether the local block replaces the peer's, as far as can be told without fetching that one.
@@ -136,7 +137,7 @@ impl Task {
         if let (true, Ok(ours)) = (self.is_comparison(), &self.ours) {
             let is_rechecked =
                 |at: &u64| self.blocks.contains(at) && ours.get((at - self.blocks.start) as usize).is_some();
-            context.replica.mismatched.retain(|at| !is_rechecked(at));
+            context.replica.damage.mismatched.retain(|at| !is_rechecked(at));
         }
 
         let does_local_win = |index| self.does_local_win(context, peer, index);
@@ -235,9 +236,9 @@ impl Task {
         }
 
         debug_assert!(from_peer & to_peer == 0, "a block is repaired in one direction");
-        let free = MISMATCHED_MAX - context.replica.mismatched.len();
+        let free = MISMATCHED_MAX - context.replica.damage.mismatched.len();
         let unresolved = indices(unresolved).map(|index| self.blocks.start + index as u64);
-        context.replica.mismatched.extend(unresolved.take(free));
+        context.replica.damage.mismatched.extend(unresolved.take(free));
         *context.repaired_blocks += repaired;
 
         self.stage = Stage::Completing;
