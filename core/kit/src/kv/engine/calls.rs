@@ -1,11 +1,45 @@
 //! Starts calls and watches, and returns their results.
 
-use super::Engine;
+use core::mem::take;
+
+use ostrakon_core::FenceParam;
+use ostrakon_core::server::stream::Backend;
+
 use super::servicing::Servicing;
+use super::{Engine, Phase, expect_mount};
 use crate::kit::is_empty;
 use crate::kv::Error;
 use crate::kv::job::{Job, Progress};
 use crate::kv::jobs::{CALL, Call, LANES};
+
+const _: () = assert!(CALL == 0, "the watches follow the call");
+
+/// The part of the current call that the engine executes itself, instead of the store.
+pub(super) enum OwnCall {
+    None,
+    /// The next attempt to open the volume may fence this peer, and erase an unusable disk.
+    Reformat(FenceParam),
+    Service(Servicing),
+}
+
+struct Obstacle {
+    error: Error,
+    /// A factory reset could remove it, by creating a missing store.
+    allows_maintenance: bool,
+}
+
+impl OwnCall {
+    pub(super) const fn is_reformat(&self) -> bool {
+        matches!(self, Self::Reformat(_))
+    }
+
+    /// Withdraws the permission to erase.
+    pub(super) const fn drop_reformat(&mut self) {
+        if self.is_reformat() {
+            *self = Self::None;
+        }
+    }
+}
 
 impl Engine {
     /// Starts a call on lane [`CALL`], which stays occupied until [`free`](Self::free).
@@ -15,11 +49,11 @@ impl Engine {
             return Err(Error::Busy);
         }
 
-        match *call {
-            Call::Reformat(peer) => self.reformat_peer = Some(*peer),
-            Call::Service(procedure) => self.servicing = Servicing::new(procedure),
-            _ => {}
-        }
+        self.own_call = match *call {
+            Call::Reformat(peer) => OwnCall::Reformat(*peer),
+            Call::Service(procedure) => OwnCall::Service(Servicing::new(procedure)),
+            _ => OwnCall::None,
+        };
         self.jobs().begin(call);
         Ok(())
     }
@@ -64,8 +98,7 @@ impl Engine {
     /// Ends the call or the watch of a lane.
     pub fn free(&mut self, lane: usize) {
         if lane == CALL {
-            self.reformat_peer = None;
-            self.servicing = Servicing::default();
+            self.own_call = OwnCall::None;
         }
         self.jobs().lanes[lane].free();
     }
@@ -111,5 +144,70 @@ impl Engine {
                 Err(error) => return Some(Err(error)),
             }
         }
+    }
+
+    /// The peer of the reformat call, unless that call has ended.
+    pub(super) fn pending_reformat(&mut self) -> Option<FenceParam> {
+        let OwnCall::Reformat(peer) = self.own_call else {
+            return None;
+        };
+        (!self.jobs().lanes[CALL].has_progress()).then_some(peer)
+    }
+
+    /// Fails calls at once if the store is known to be unusable, instead of letting them time out.
+    pub(super) fn fail_unservable_jobs(&mut self) {
+        // A refusal counts once, because the leader's store may start at any time. A reformat acts on it itself.
+        let is_reformat = self.own_call.is_reformat();
+        let is_refused = !is_reformat && take(&mut expect_mount(self.mount).service().is_refused);
+        let Some(obstacle) = self.obstacle(is_refused) else {
+            return;
+        };
+
+        let [call, watches @ ..] = &mut self.jobs().lanes;
+        if is_refused {
+            for watch in watches {
+                watch.abort(obstacle.error);
+            }
+        }
+
+        let can_help = is_reformat || (obstacle.allows_maintenance && call.is_maintenance());
+        if !can_help {
+            call.abort(obstacle.error);
+        }
+    }
+
+    /// Why calls cannot succeed now. `is_refused` says that the leader has just refused one.
+    fn obstacle(&mut self, is_refused: bool) -> Option<Obstacle> {
+        if let (Some(format), Phase::Mounted(_)) = (self.unsupported_format(), &self.phase) {
+            return Some(Obstacle {
+                error: Error::StoreFormat(format),
+                allows_maintenance: false,
+            });
+        }
+
+        match &self.phase {
+            Phase::Closed(closed) => Some(Obstacle {
+                error: closed.obstacle?,
+                allows_maintenance: false,
+            }),
+            Phase::Mounted(volume) => {
+                let error = volume.obstacle?;
+                let is_alone = volume.is_alone(self.polled_at, expect_mount(self.mount));
+                (is_refused || is_alone).then_some(Obstacle {
+                    error,
+                    allows_maintenance: !is_alone && !matches!(error, Error::StoreFormat(_)),
+                })
+            }
+            Phase::Opening(_) | Phase::Ended(_) => None,
+        }
+    }
+
+    /// The store's format version, if this node leads and does not support it.
+    fn unsupported_format(&mut self) -> Option<u32> {
+        let mount = expect_mount(self.mount);
+        mount
+            .connected_to()
+            .filter(|(leader, _)| leader.rid == self.config.rid)?;
+        mount.service().server.as_mut().unsupported_format()
     }
 }

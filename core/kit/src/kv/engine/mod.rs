@@ -1,12 +1,18 @@
 //! The lifecycle of a store node: open or format the volume, mount it (join the cluster), and remount
 //! after an eviction. The blocking API, the async handle and the C API all poll this state machine.
 //!
+//! Each [`Phase`] owns what is known about the volume in it. `volume` drives the two phases before a mount, and
+//! `mounted` the mount itself. Beside the phase, the application has at most one call, which `calls` starts and
+//! ends. The store's client in `service` executes it, unless it is a reformat or one of `servicing`.
+//!
 //! A *lane* is a request slot of core's store client. Lane `CALL` holds the current call, and each other
 //! lane holds a watch. A *turn* is one event loop iteration.
 
 mod calls;
+mod mounted;
 mod pacing;
 pub(super) mod pair;
+mod service;
 pub(super) mod servicing;
 mod volume;
 
@@ -14,29 +20,25 @@ use core::mem::{MaybeUninit, forget, take};
 use core::ops::ControlFlow;
 
 use ostrakon_core::platform::handover::HandoverBackoff;
-use ostrakon_core::server::stream::{Backend, BadFrame, Caller, FrameBuffer};
-use ostrakon_core::server::{Reply, Request};
-use ostrakon_core::store::{Client, Maintained, Notice, Parallel, Store};
 use ostrakon_core::{
-    Ballot, Config, Duration, FenceOutcome, FenceParam, FixedMemory, Instant, Mount, Rid, SEED_BYTES,
-    Service, Unmounted,
+    Ballot, Config, Duration, FenceOutcome, FixedMemory, Instant, Mount, SEED_BYTES, Unmounted,
 };
 
+use self::calls::OwnCall;
+use self::mounted::MountedVolume;
 use self::pacing::Pacer;
-use self::servicing::{LeavePermits, Servicing};
+pub(super) use self::service::PickBackend;
+use self::service::StoreService;
+use self::volume::{Attempt, Closed};
 use super::callers::CallerQueue;
-use super::jobs::{self, CALL, Jobs, LANES};
+use super::jobs::{self, CALL, Jobs};
 use super::memory::{CLIENTS, Sizes};
 use super::pool::Pool;
 use super::{Error, Options};
 use crate::{Board, Clock, Disk, Kit, Network};
-use volume::{Startup, VolumeState};
 
 /// The shortest time between two warnings that a disk request has exceeded `write_time_max` (W).
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-
-/// The shortest time between two attempts to listen. A node runs several turns per second anyway.
-const LISTEN_INTERVAL: Duration = Duration::from_millis(200);
 
 /// From this W on, a pause of the pacer is a negligible part of a request's time.
 const AMPLE_WRITE_TIME: Duration = Duration::from_secs(1);
@@ -44,110 +46,17 @@ const AMPLE_WRITE_TIME: Duration = Duration::from_secs(1);
 /// The four extra connection slots are for peers that have not authenticated yet.
 pub(super) type StoreMount = Mount<FixedMemory<CLIENTS, { CLIENTS + 4 }>, StoreService>;
 
-/// Selects the backend with maintenance support. It is a function pointer, so that the linker drops the
-/// maintenance code unless the firmware enables it.
-pub(super) type PickBackend = for<'a> fn(&'a mut Maintained<Pool>) -> &'a mut dyn Backend;
-
-/// The mount's service: the store client, and the store server that runs while this node leads.
-#[repr(C)]
-pub(super) struct StoreService {
-    maintenance: Option<PickBackend>,
-    /// The leader of the last connection.
-    leader: Option<Ballot>,
-    /// Blocks output on a new connection until `check_leader` has run, so that a pending factory reset is
-    /// not resent to a different leader.
-    is_stream_held: bool,
-    /// The connected leader has refused a request, because it runs no store.
-    is_refused: bool,
-    /// A store has responded to this mount.
-    has_answered: bool,
-    permits: LeavePermits,
-    client: Client<Jobs, LANES>,
-    server: Maintained<Pool>,
-}
-
-impl StoreService {
-    /// Aborts an in-flight factory reset if the leader has changed. Only the leader that executed it can
-    /// deduplicate it: a successor would repeat it, and erase writes acknowledged in between. Returns
-    /// whether this released a held stream.
-    fn check_leader(&mut self, leader: Ballot) -> bool {
-        let call = &mut self.client.application.lanes[CALL];
-        if self.leader.replace(leader) != Some(leader) && call.is_factory_reset_in_flight() {
-            call.abort(Error::OutcomeUnknown);
-        }
-        take(&mut self.is_stream_held)
-    }
-}
-
-impl Caller for StoreService {
-    fn begin_stream(&mut self) {
-        self.is_stream_held = self.client.application.lanes[CALL].is_factory_reset_in_flight();
-        self.is_refused = false;
-        self.client.begin_stream();
-    }
-
-    fn give(&mut self, frame: &mut FrameBuffer) -> Option<usize> {
-        if self.is_stream_held {
-            return None;
-        }
-        self.client.give(frame)
-    }
-
-    fn take(&mut self, frame: &[u8]) -> Result<(), BadFrame> {
-        self.has_answered = true;
-        self.client.take(frame)?;
-
-        // The store client has sent no write in this case.
-        if self.client.has_reused_rid() {
-            self.client.application.lanes[CALL].finish(Err(crate::Error::Entropy.into()));
-        }
-        Ok(())
-    }
-
-    fn has_reused_rid(&self) -> bool {
-        self.client.has_reused_rid()
-    }
-
-    fn refused(&mut self) {
-        self.is_refused = true;
-        self.client.refused();
-    }
-}
-
-impl Service for StoreService {
-    fn started(&mut self, _: Ballot) {}
-
-    fn stopped(&mut self) {}
-
-    fn handle(&mut self, request: &Request<'_>, answer: &mut [u8]) -> Reply {
-        self.permits.handle(request, answer)
-    }
-
-    fn client_gone(&mut self, _: Rid) {}
-
-    fn tolerates_late_writes(&self) -> bool {
-        true
-    }
-
-    fn backend(&mut self) -> Option<&mut dyn Backend> {
-        Some(match self.maintenance {
-            Some(pick) => pick(&mut self.server),
-            None => self.server.as_mut(),
-        })
-    }
-
-    fn caller(&mut self) -> Option<&mut dyn Caller> {
-        Some(self)
-    }
-}
-
-/// The node's lifecycle. It is `Closed` until the next attempt to open the volume. `Ended` is permanent.
+/// The node's lifecycle.
 #[allow(clippy::large_enum_variant)]
 #[repr(u8)]
 enum Phase {
-    Closed { until: Instant },
-    Opening(Startup),
-    Mounted,
+    /// At the start, after a failed attempt, and after a mount that has ended for a reformat.
+    Closed(Closed),
+    /// An attempt to open or format the volume. It ends in `Mounted` or `Closed`.
+    Opening(Attempt),
+    /// The node is in the cluster. After an eviction, it mounts again and stays in this phase.
+    Mounted(MountedVolume),
+    /// After an unmount or a fatal error, in any phase. This is permanent.
     Ended(Result<Unmounted, crate::Error>),
 }
 
@@ -163,13 +72,10 @@ pub struct Engine {
     /// No failed `listen` is repeated before this time.
     listens_at: Instant,
     pub(super) callers: CallerQueue,
-    /// Set by a reformat: the next open may fence this peer and erase an unusable disk.
-    reformat_peer: Option<FenceParam>,
+    own_call: OwnCall,
     /// Outlives a mount, because the first one is replaced when the volume opens.
     wants_conversion: bool,
-    servicing: Servicing,
     handover_backoff: HandoverBackoff,
-    volume: VolumeState,
     options: Options,
     sizes: Sizes,
     config: Config,
@@ -203,15 +109,13 @@ impl Engine {
             warns_at: Instant(0),
             listens_at: Instant(0),
             callers: CallerQueue::default(),
-            reformat_peer: None,
+            own_call: OwnCall::None,
             wants_conversion: false,
-            servicing: Servicing::default(),
             handover_backoff: HandoverBackoff::NEW,
-            volume: VolumeState::default(),
             options,
             sizes,
             config,
-            phase: Phase::Closed { until: Instant(0) },
+            phase: Phase::Closed(Closed::AT_START),
         });
         engine.build_mount(seed, areas, jobs);
         engine
@@ -226,16 +130,7 @@ impl Engine {
         }
 
         build(self.mount, || {
-            let service = StoreService {
-                maintenance: self.options.maintenance,
-                leader: None,
-                is_stream_held: false,
-                is_refused: false,
-                has_answered: false,
-                permits: LeavePermits::default(),
-                client: Client::new(jobs).renewing_sessions(),
-                server: Maintained::new(Store::new(areas, Parallel::ONE), self.sizes.layout),
-            };
+            let service = StoreService::new(self.options.maintenance, self.sizes.layout, areas, jobs);
             Mount::new(
                 self.polled_at,
                 self.config,
@@ -248,15 +143,6 @@ impl Engine {
 
     fn jobs(&mut self) -> &mut Jobs {
         &mut expect_mount(self.mount).service().client.application
-    }
-
-    /// The store's format version, if this node leads and does not support it.
-    fn unsupported_format(&mut self) -> Option<u32> {
-        let mount = expect_mount(self.mount);
-        mount
-            .connected_to()
-            .filter(|(leader, _)| leader.rid == self.config.rid)?;
-        mount.service().server.as_mut().unsupported_format()
     }
 
     fn abort_jobs(&mut self, error: Error) {
@@ -298,12 +184,13 @@ impl Engine {
         self.drive_jobs(began);
         let turned = match self.phase {
             Phase::Ended(outcome) => return ControlFlow::Break(outcome),
-            Phase::Mounted => self.turn_mounted(kit),
-            Phase::Closed { .. } | Phase::Opening(_) => self.turn_unmounted(kit),
+            Phase::Mounted(_) => self.turn_mounted(kit),
+            Phase::Closed(_) | Phase::Opening(_) => self.turn_unmounted(kit),
         };
-        let sleep = turned
-            .inspect_err(|&error| self.end(Err(error)))
-            .unwrap_or_default();
+        let sleep = turned.unwrap_or_else(|error| {
+            self.end(Err(error));
+            Duration::ZERO
+        });
 
         let mut now = kit.now();
         // Execute the pending disk request before returning, in two cases. If the application delayed a
@@ -321,16 +208,12 @@ impl Engine {
             kit.board.warn(crate::Error::WriteTime);
         }
 
-        match self.phase {
-            Phase::Ended(outcome) => ControlFlow::Break(outcome),
-            _ => {
-                let sleep = sleep.min(self.drive_jobs(now).since(now));
-                ControlFlow::Continue(
-                    self.pacer
-                        .end_turn(now, sleep, kit.disk.next_deadline().is_some()),
-                )
-            }
+        if let Phase::Ended(outcome) = self.phase {
+            return ControlFlow::Break(outcome);
         }
+        let sleep = sleep.min(self.drive_jobs(now).since(now));
+        let is_disk_busy = kit.disk.next_deadline().is_some();
+        ControlFlow::Continue(self.pacer.end_turn(now, sleep, is_disk_busy))
     }
 
     /// Whether to poll again before returning to the application, which has delayed the node.
@@ -342,7 +225,7 @@ impl Engine {
     #[inline(never)]
     fn drive_jobs(&mut self, now: Instant) -> Instant {
         self.polled_at = now;
-        if !matches!(self.phase, Phase::Mounted) {
+        if !matches!(self.phase, Phase::Mounted(_)) {
             self.jobs().lanes[CALL].wait_for_volume();
         }
         self.fail_unservable_jobs();
@@ -363,91 +246,22 @@ impl Engine {
         if is_released || has_acted { now } else { due }
     }
 
-    /// Runs one turn of the mount, and passes store problems to the board. Returns the time to sleep.
-    fn turn_mounted(
-        &mut self,
-        kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
-    ) -> Result<Duration, crate::Error> {
-        self.leave_for_reformat(kit);
-        let has_store = self.has_store();
-        let mount = expect_mount(self.mount);
-        // The leader serves its own application, so it stays even if its peer cannot connect.
-        mount.set_useful_alone(true);
-        mount.scan_region();
-
-        kit.listener.is_optional = true;
-        if kit.listener.has_failed()
-            && self.polled_at >= self.listens_at
-            && let Some(voter) = &self.config.voter
-        {
-            self.listens_at = self.polled_at + LISTEN_INTERVAL;
-            kit.retry_listen(voter.server_addr);
-        }
-
-        // On a serial link, an address only names a board, and by default its slot. So another leader with
-        // this board's address is a *twin*: a peer that was configured with the same identity.
-        if let Some((leader, Some(addr))) = mount.connected_to()
-            && kit.network.is_point_to_point()
-            && self
-                .config
-                .voter
-                .as_ref()
-                .is_some_and(|own| own.server_addr == addr)
-        {
-            mount.mark_twin(leader);
-        }
-
-        // A standby may leave only if this node can carry on alone. The service cannot see the mount, so it
-        // is notified before the turn.
-        let can_work_alone = has_store && mount.keeps_leading(self.polled_at);
-        let permits = &mut mount.service().permits;
-        permits.prepare(self.polled_at, self.config.rid, can_work_alone);
-        let polled = kit.poll_mount(mount);
-        if let Some(standby) = mount.service().permits.granted_to.take() {
-            mount.discount_standby(standby);
-        }
-
-        let store: &mut Store<Pool> = mount.service().server.as_mut();
-        while let Some(notice) = &store.poll_notice() {
-            kit.board.warn(match notice {
-                Notice::Recovered { .. } | Notice::Superseded => continue,
-                Notice::LacksMemory(_) | Notice::HasMirror => crate::Error::StoreMismatch,
-                _ => store
-                    .unsupported_format()
-                    .map_or(crate::Error::StoreDamaged, crate::Error::StoreFormat),
-            });
-        }
-
-        match polled {
-            ControlFlow::Continue(sleep) => return Ok(sleep),
-            ControlFlow::Break(Ok(how)) if self.reopens_after(how) && !kit.has_unmount_order => {
-                self.phase = Phase::Closed { until: Instant(0) }
-            }
-            ControlFlow::Break(Ok(Unmounted::Evicted | Unmounted::Superseded)) if !kit.is_unmounting => {
-                self.remount(kit)?;
-            }
-            ControlFlow::Break(outcome) => {
-                self.confirm_departure(outcome);
-                self.end(outcome);
-            }
-        }
-        Ok(Duration::ZERO)
-    }
-
     /// Delivers the outcome of a fence request.
     pub fn handle_fence(&mut self, now: Instant, victim: Ballot, outcome: FenceOutcome) {
         match &mut self.phase {
-            Phase::Opening(opener) => opener.handle_fence(now, victim, outcome),
+            Phase::Opening(attempt) => attempt.handle_fence(now, victim, outcome),
             _ => expect_mount(self.mount).handle_fence(now, victim, outcome),
         }
     }
 
     /// Starts a clean shutdown.
     pub fn unmount(&mut self) {
-        self.volume.is_leaving = false;
-        self.reformat_peer = None;
-        match self.phase {
-            Phase::Mounted => expect_mount(self.mount).unmount(self.polled_at),
+        self.own_call.drop_reformat();
+        match &mut self.phase {
+            Phase::Mounted(volume) => {
+                volume.leaving = None;
+                expect_mount(self.mount).unmount(self.polled_at);
+            }
             _ => self.end(Ok(Unmounted::NeverMounted)),
         }
     }
@@ -465,7 +279,7 @@ impl Engine {
 
     /// See [`Options::with_maintenance`]. Fails once the volume is open.
     pub fn enable_maintenance(&mut self) -> Result<(), Error> {
-        if let Phase::Closed { .. } | Phase::Opening(_) = self.phase {
+        if let Phase::Closed(_) | Phase::Opening(_) = self.phase {
             self.options = self.options.with_maintenance();
         }
         self.options.maintenance.map(drop).ok_or(Error::NoMaintenance)
@@ -474,8 +288,8 @@ impl Engine {
     /// See [`Options::without_formatting`].
     pub const fn forbid_formatting(&mut self) {
         self.options = self.options.without_formatting();
-        if let Phase::Opening(opener) = &mut self.phase {
-            opener.forbid_formatting();
+        if let Phase::Opening(attempt) = &mut self.phase {
+            attempt.forbid_formatting();
         }
     }
 

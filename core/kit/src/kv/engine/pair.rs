@@ -38,21 +38,24 @@ impl Engine {
     /// See [`PairState`].
     pub fn pair_state(&mut self) -> PairState {
         let mount = expect_mount(self.mount);
-        let (role, is_standby_ready) = match (
-            &self.phase,
-            mount.leadership(self.polled_at),
-            mount.connected_to(),
-        ) {
-            (Phase::Mounted, Leadership::Lead { .. }, _) => {
-                (Role::Active, mount.spares().as_ref().is_some_and(Spares::suffice))
-            }
-            (Phase::Mounted, _, Some((_, Some(_)))) => (Role::Standby, mount.could_lead(self.polled_at)),
-            _ => (Role::Disconnected, false),
+        let Phase::Mounted(volume) = &self.phase else {
+            return PairState {
+                role: Role::Disconnected,
+                is_standby_ready: false,
+            };
+        };
+
+        let (role, is_standby_ready) = if let Leadership::Lead { .. } = mount.leadership(self.polled_at) {
+            (Role::Active, mount.spares().as_ref().is_some_and(Spares::suffice))
+        } else if let Some((_, Some(_))) = mount.connected_to() {
+            (Role::Standby, mount.could_lead(self.polled_at))
+        } else {
+            (Role::Disconnected, false)
         };
 
         PairState {
             role,
-            is_standby_ready: is_standby_ready && self.has_store(),
+            is_standby_ready: is_standby_ready && volume.has_store(mount),
         }
     }
 }

@@ -12,8 +12,9 @@ use ostrakon_core::platform::handover::{HandoverBackoff, PROBATION};
 use ostrakon_core::server::{Command, Reply, Request, RequestId, Status};
 use ostrakon_core::{Ballot, Duration, Instant, Rid, Unmounted};
 
-use super::pair::Role;
-use super::{Engine, expect_mount};
+use super::calls::OwnCall;
+use super::pair::{PairState, Role};
+use super::{Engine, StoreMount, expect_mount};
 use crate::kv::Error;
 use crate::kv::job::Operation;
 use crate::kv::jobs::CALL;
@@ -39,9 +40,8 @@ impl Procedure {
     pub const LEAVE_FOR_UPDATE: Self = Self(|engine| engine.drive_call(Goal::LeaveForUpdate));
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 enum Stage {
-    #[default]
     Start,
     /// The leader waits for a write that tests the disk, because its successor could not win without writes.
     TestingDisk,
@@ -55,23 +55,32 @@ enum Stage {
     Leaving(Option<Ballot>),
 }
 
-/// The progress of the current call, if it is a [`Procedure`].
-#[derive(Default)]
+/// The progress of a [`Procedure`].
 pub(super) struct Servicing {
-    procedure: Option<Procedure>,
+    procedure: Procedure,
     stage: Stage,
     /// This node has resigned, and has not seen its peer work yet.
     is_handing_over: bool,
 }
 
-impl Servicing {
-    pub(super) const fn new(procedure: Procedure) -> Self {
-        Self {
-            procedure: Some(procedure),
-            stage: Stage::Start,
-            is_handing_over: false,
-        }
-    }
+/// This node, as a procedure sees it in one turn.
+struct Controller<'a> {
+    mount: &'a mut StoreMount,
+    now: Instant,
+    pair: PairState,
+    /// How long a leader may be silent.
+    silence_max: Duration,
+    backoff: &'a mut HandoverBackoff,
+}
+
+/// What the engine must do after a step of a procedure.
+enum Action {
+    Wait,
+    /// A request or a ping waits to be sent.
+    TurnAtOnce,
+    Resign,
+    /// The peer works, so the call has reached its goal, or the node may leave.
+    PeerWorks,
 }
 
 /// The leader's side of [`MAY_LEAVE`]. A service cannot see its mount, so the engine sets the answer before
@@ -112,162 +121,215 @@ impl Engine {
     /// Advances the current procedure, if any. Returns whether a turn is due at once.
     pub(super) fn drive_servicing(&mut self) -> bool {
         let mut is_turn_due = false;
-        if let Some(Procedure(drive)) = self.servicing.procedure
+        if let OwnCall::Service(Servicing { procedure, .. }) = self.own_call
             && self.jobs().lanes[CALL].is_active()
         {
-            match drive(self) {
+            match procedure.0(self) {
                 Ok(has_acted) => is_turn_due = has_acted,
                 Err(error) => self.jobs().lanes[CALL].finish(Err(error)),
             }
         }
 
         // A call that has failed or was dropped ignores a late permission, so the standby stays.
-        let is_asking =
-            matches!(self.servicing.stage, Stage::Asking(..)) && self.jobs().lanes[CALL].is_active();
+        let is_asking = matches!(
+            self.own_call,
+            OwnCall::Service(Servicing {
+                stage: Stage::Asking(..),
+                ..
+            })
+        ) && self.jobs().lanes[CALL].is_active();
         expect_mount(self.mount).set_asks_to_leave(is_asking);
         is_turn_due
     }
 
+    /// Runs one step, and applies its action. Returns whether a turn is due at once.
     fn drive_call(&mut self, goal: Goal) -> Result<bool, Error> {
-        let role = self.pair_state().role;
-        let mount = expect_mount(self.mount);
-        let is_handing_over = self.servicing.is_handing_over;
-
-        match (self.servicing.stage, role) {
-            (Stage::Leaving(_), _) => Ok(false),
-            (_, Role::Active) if is_handing_over => Err(self.fail_handover(goal)),
-            (_, Role::Active) if mount.is_medium_in_doubt(self.polled_at) => Err(Error::PeerNotReady),
-            (_, Role::Active) => self.hand_over(goal),
-            _ if goal == Goal::SwitchOver && !is_handing_over => Err(Error::NotActive),
-            (Stage::Refused(at), _) if self.polled_at < at + REFUSAL_DELAY => Ok(false),
-            // A successor refuses until it has worked for long enough, so it is asked again.
-            (Stage::Refused(_), _) if !is_handing_over => Err(Error::PeerNotReady),
-            // A remount has dropped the request of an earlier node ID.
-            (Stage::Asking(rid, id), _) if rid == mount.rid() => match mount.poll_answer(id) {
-                None => Ok(false),
-                Some([REFUSED]) => {
-                    self.servicing.stage = Stage::Refused(self.polled_at);
-                    Ok(false)
-                }
-                // A leader without the request cannot say whether it works, which only a departure must know.
-                Some(answer) if answer != [GRANTED] && goal == Goal::LeaveForUpdate => Err(Error::PeerTooOld),
-                Some(_) => Ok(self.reach_goal(goal)),
-            },
-            (_, Role::Standby) => Ok(self.ask_leader()),
-            (_, Role::Disconnected) => Ok(false),
-        }
-    }
-
-    fn hand_over(&mut self, goal: Goal) -> Result<bool, Error> {
-        if goal == Goal::LeaveForUpdate && self.handover_backoff.is_waiting(self.polled_at) {
-            return Err(Error::PeerNotReady);
-        }
-        // Without a fence, it could not take the work back from a successor that hangs.
-        if expect_mount(self.mount).is_fence_faulty() {
-            return Err(Error::PeerNotReady);
-        }
-
-        let since = match self.servicing.stage {
-            Stage::Pinging(since) => since,
-            Stage::TestingDisk if expect_mount(self.mount).owes_test_write() => return self.test_disk(),
-            Stage::TestingDisk => return self.ping_standby(),
-            _ => return self.test_disk(),
-        };
-        if !self.has_standby_responded(since)? {
+        let pair = self.pair_state();
+        let OwnCall::Service(servicing) = &mut self.own_call else {
             return Ok(false);
-        }
+        };
+        let mut controller = Controller {
+            mount: expect_mount(self.mount),
+            now: self.polled_at,
+            pair,
+            silence_max: self.config.silence_max,
+            backoff: &mut self.handover_backoff,
+        };
 
-        // A departure that times out stays `Unavailable`, after which an update loop asks again.
-        if goal == Goal::SwitchOver {
-            self.jobs().lanes[CALL].advance_to(Operation::Handover);
+        match (servicing.step(goal, &mut controller)?, goal) {
+            (Action::Wait, _) => return Ok(false),
+            (Action::TurnAtOnce, _) => {}
+            (Action::Resign, Goal::SwitchOver) => {
+                self.jobs().lanes[CALL].advance_to(Operation::Handover);
+                self.resign();
+            }
+            // A departure that times out stays `Unavailable`, after which an update loop asks again.
+            (Action::Resign, Goal::LeaveForUpdate) => self.resign(),
+            (Action::PeerWorks, Goal::SwitchOver) => {
+                self.jobs().lanes[CALL].finish(Ok(true));
+                return Ok(false);
+            }
+            (Action::PeerWorks, Goal::LeaveForUpdate) => {
+                servicing.stage = Stage::Leaving(newest_leader(controller.mount));
+                self.jobs().lanes[CALL].advance_to(Operation::Departure);
+                self.unmount();
+            }
         }
-        self.servicing.is_handing_over = true;
-        self.handover_backoff.begin_attempt(self.polled_at);
-        self.resign();
         Ok(true)
-    }
-
-    /// The error of a call after whose handover this node leads again.
-    fn fail_handover(&mut self, goal: Goal) -> Error {
-        self.handover_backoff.restart_delay(self.polled_at);
-        match goal {
-            Goal::SwitchOver => Error::SwitchoverFailed,
-            Goal::LeaveForUpdate => Error::PeerNotReady,
-        }
-    }
-
-    /// Acts on the news that the peer works. Returns whether a turn is due at once.
-    fn reach_goal(&mut self, goal: Goal) -> bool {
-        self.handover_backoff = HandoverBackoff::NEW;
-        if goal == Goal::SwitchOver {
-            self.jobs().lanes[CALL].finish(Ok(true));
-            return false;
-        }
-
-        self.servicing.stage = Stage::Leaving(self.newest_leader());
-        self.jobs().lanes[CALL].advance_to(Operation::Departure);
-        self.unmount();
-        true
     }
 
     /// Completes a departure whose mount has ended. The other controller has not stayed after all if there was a
     /// failover meanwhile.
     pub(super) fn confirm_departure(&mut self, outcome: Result<Unmounted, crate::Error>) {
-        if let (Stage::Leaving(leader), Ok(Unmounted::Farewell)) = (self.servicing.stage, outcome)
-            && self.newest_leader() == leader
+        if let OwnCall::Service(Servicing {
+            stage: Stage::Leaving(leader),
+            ..
+        }) = self.own_call
+            && matches!(outcome, Ok(Unmounted::Farewell))
+            && newest_leader(expect_mount(self.mount)) == leader
         {
             self.jobs().lanes[CALL].finish(Ok(true));
         }
     }
+}
 
-    fn newest_leader(&mut self) -> Option<Ballot> {
-        expect_mount(self.mount).super_view()?.state.server
+fn newest_leader(mount: &StoreMount) -> Option<Ballot> {
+    mount.super_view()?.state.server
+}
+
+impl Servicing {
+    pub(super) const fn new(procedure: Procedure) -> Self {
+        Self {
+            procedure,
+            stage: Stage::Start,
+            is_handing_over: false,
+        }
     }
 
-    /// Without a ready standby, nothing is written, because a caller's retries would wear the card.
-    fn test_disk(&mut self) -> Result<bool, Error> {
-        self.require_standby()?;
-        expect_mount(self.mount).request_test_write(self.polled_at);
-        let previous = core::mem::replace(&mut self.servicing.stage, Stage::TestingDisk);
-        Ok(!matches!(previous, Stage::TestingDisk))
+    fn step(&mut self, goal: Goal, node: &mut Controller<'_>) -> Result<Action, Error> {
+        if let Stage::Leaving(_) = self.stage {
+            return Ok(Action::Wait);
+        }
+
+        match node.pair.role {
+            Role::Active => self.hand_over(goal, node),
+            Role::Standby | Role::Disconnected => self.await_consent(goal, node),
+        }
     }
 
-    /// A standby that has just lost its power still counts as ready for some seconds.
-    fn ping_standby(&mut self) -> Result<bool, Error> {
-        self.require_standby()?;
-        expect_mount(self.mount).ping_standbys();
-        self.servicing.stage = Stage::Pinging(self.polled_at);
-        Ok(true)
-    }
-
-    /// Fails if the standby is no longer ready, or has ignored the ping for as long as a leader may be silent.
-    fn has_standby_responded(&mut self, since: Instant) -> Result<bool, Error> {
-        self.require_standby()?;
-        let has_responded = expect_mount(self.mount).has_standby_since(since);
-
-        if !has_responded && self.polled_at >= since + self.config.silence_max {
+    /// The leader's part: it tests the disk, pings the standby, and resigns.
+    fn hand_over(&mut self, goal: Goal, node: &mut Controller<'_>) -> Result<Action, Error> {
+        // This node has resigned, and leads again.
+        if self.is_handing_over {
+            node.backoff.restart_delay(node.now);
+            return Err(match goal {
+                Goal::SwitchOver => Error::SwitchoverFailed,
+                Goal::LeaveForUpdate => Error::PeerNotReady,
+            });
+        }
+        if !node.may_hand_over(goal) {
             return Err(Error::PeerNotReady);
         }
-        Ok(has_responded)
-    }
 
-    /// The standby must be ready both in the debounced count, and by its last message.
-    fn require_standby(&mut self) -> Result<(), Error> {
-        // `Instant(0)` accepts a last message of any age.
-        if self.pair_state().is_standby_ready && expect_mount(self.mount).has_standby_since(Instant(0)) {
-            Ok(())
-        } else {
-            Err(Error::PeerNotReady)
+        match self.stage {
+            Stage::TestingDisk => Ok(self.await_test_write(node)),
+            Stage::Pinging(since) => self.await_pong(since, node),
+            _ => {
+                node.mount.request_test_write(node.now);
+                self.stage = Stage::TestingDisk;
+                Ok(Action::TurnAtOnce)
+            }
         }
     }
 
-    /// Returns `false` if the mount takes no request now, because it is leaving or has too many.
-    fn ask_leader(&mut self) -> bool {
-        let mount = expect_mount(self.mount);
-        let Some(id) = mount.submit(MAY_LEAVE, &[]) else {
-            return false;
+    fn await_test_write(&mut self, node: &mut Controller<'_>) -> Action {
+        if node.mount.owes_test_write() {
+            node.mount.request_test_write(node.now);
+            return Action::Wait;
+        }
+
+        // A standby that has just lost its power still counts as ready for some seconds.
+        node.mount.ping_standbys();
+        self.stage = Stage::Pinging(node.now);
+        Action::TurnAtOnce
+    }
+
+    /// Fails if the standby has ignored the ping for as long as a leader may be silent.
+    fn await_pong(&mut self, since: Instant, node: &mut Controller<'_>) -> Result<Action, Error> {
+        if node.mount.has_standby_since(since) {
+            self.is_handing_over = true;
+            node.backoff.begin_attempt(node.now);
+            return Ok(Action::Resign);
+        }
+
+        if node.now >= since + node.silence_max {
+            return Err(Error::PeerNotReady);
+        }
+        Ok(Action::Wait)
+    }
+
+    /// The part of a node that does not lead, or no longer does: it asks the leader whether that works.
+    fn await_consent(&mut self, goal: Goal, node: &mut Controller<'_>) -> Result<Action, Error> {
+        if goal == Goal::SwitchOver && !self.is_handing_over {
+            return Err(Error::NotActive);
+        }
+
+        // A remount has dropped the request of an earlier node ID.
+        if let Stage::Asking(rid, id) = self.stage
+            && rid == node.mount.rid()
+        {
+            return self.take_answer(goal, id, node);
+        }
+
+        if let Stage::Refused(at) = self.stage {
+            if node.now < at + REFUSAL_DELAY {
+                return Ok(Action::Wait);
+            }
+            // A successor refuses until it has worked for long enough, so only that is asked again.
+            if !self.is_handing_over {
+                return Err(Error::PeerNotReady);
+            }
+        }
+
+        // The mount takes no request while it is leaving, or has too many.
+        if node.pair.role == Role::Standby
+            && let Some(id) = node.mount.submit(MAY_LEAVE, &[])
+        {
+            self.stage = Stage::Asking(node.mount.rid(), id);
+            return Ok(Action::TurnAtOnce);
+        }
+        Ok(Action::Wait)
+    }
+
+    fn take_answer(&mut self, goal: Goal, id: RequestId, node: &mut Controller<'_>) -> Result<Action, Error> {
+        let Some(answer) = node.mount.poll_answer(id) else {
+            return Ok(Action::Wait);
         };
-        self.servicing.stage = Stage::Asking(mount.rid(), id);
-        true
+        if answer == [REFUSED] {
+            self.stage = Stage::Refused(node.now);
+            return Ok(Action::Wait);
+        }
+
+        // A leader without the request cannot say whether it works, which only a departure must know.
+        if answer != [GRANTED] && goal == Goal::LeaveForUpdate {
+            return Err(Error::PeerTooOld);
+        }
+        *node.backoff = HandoverBackoff::NEW;
+        Ok(Action::PeerWorks)
+    }
+}
+
+impl Controller<'_> {
+    /// Without a ready standby, not even the test write is made, because a caller's retries would wear the card.
+    fn may_hand_over(&mut self, goal: Goal) -> bool {
+        let is_backing_off = goal == Goal::LeaveForUpdate && self.backoff.is_waiting(self.now);
+        // The standby must be ready both in the debounced count, and by its last message, of any age.
+        let has_standby = self.pair.is_standby_ready && self.mount.has_standby_since(Instant(0));
+
+        // Without a fence, this node could not take the work back from a successor that hangs.
+        has_standby
+            && !is_backing_off
+            && !self.mount.is_medium_in_doubt(self.now)
+            && !self.mount.is_fence_faulty()
     }
 }

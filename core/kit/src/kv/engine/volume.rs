@@ -1,22 +1,17 @@
-//! Opens or formats the volume, checks that this pair can serve it, and mounts it. For a reformat, it also
-//! leaves a mounted volume that turns out to be unusable.
+//! The phases before a mount: opens or formats the volume, and checks that this pair can serve it.
 
 mod activity;
 mod examiner;
 mod verdict;
 
-use core::mem::take;
-
-use activity::idle_tag;
+pub(super) use activity::idle_tag;
 use examiner::{Conclusion, Examiner, Reformat};
 use ostrakon_core::format::VolumeFormat;
 use ostrakon_core::volume::{Opener, Step};
-use ostrakon_core::{
-    Ballot, Duration, FenceOutcome, FenceParam, Instant, SEED_BYTES, Unmounted, VolumeId, VolumeKey,
-};
-use ostrakon_core::{Eagerness, LogEntry};
+use ostrakon_core::{Ballot, Duration, FenceOutcome, FenceParam, Instant, SEED_BYTES, VolumeId, VolumeKey};
 use verdict::Capacity;
 
+use super::mounted::MountedVolume;
 use super::{Engine, Phase, StoreMount, expect_mount};
 use crate::kit::StartEntropy;
 use crate::kv::Error;
@@ -27,48 +22,62 @@ use crate::{Board, Clock, Disk, Kit, Network, Order};
 /// Delay before retrying a volume that failed to open.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 
-/// How long the calls of a node that cannot lead wait for its first leader.
-const JOIN_TIME: Duration = Duration::from_secs(10);
-
 /// A boot runs the opener and then the examiner. A reformat also runs the examiner first.
 #[allow(clippy::large_enum_variant)]
-pub(super) enum Startup {
+enum Startup {
     Opener(Opener),
     Examiner(Examiner),
 }
 
-impl Startup {
+/// The wait for the next attempt to open the volume.
+#[derive(Clone, Copy)]
+pub(super) struct Closed {
+    pub(super) until: Instant,
+    /// Why this node cannot serve the volume's store, if that is known and lasting.
+    pub(super) obstacle: Option<Error>,
+    /// Set if the node has just unmounted for a reformat.
+    pub(super) left: Option<LeftVolume>,
+}
+
+/// What a mount that ends for a reformat passes on to it.
+#[derive(Clone, Copy)]
+pub(super) struct LeftVolume {
+    pub(super) id: VolumeId,
+    /// See [`Reformat::unfenceable`].
+    pub(super) unfenceable: Option<Ballot>,
+}
+
+impl Closed {
+    pub(super) const AT_START: Self = Self {
+        until: Instant(0),
+        obstacle: None,
+        left: None,
+    };
+}
+
+/// An attempt to open the volume.
+#[repr(C)]
+pub(super) struct Attempt {
+    is_reformatting: bool,
+    startup: Startup,
+}
+
+impl Attempt {
     pub(super) fn handle_fence(&mut self, now: Instant, victim: Ballot, outcome: FenceOutcome) {
-        match self {
-            Self::Opener(opener) => opener.handle_fence(now, victim, outcome),
-            Self::Examiner(examiner) => examiner.handle_fence(now, victim, outcome),
+        match &mut self.startup {
+            Startup::Opener(opener) => opener.handle_fence(now, victim, outcome),
+            Startup::Examiner(examiner) => examiner.handle_fence(now, victim, outcome),
         }
     }
 
     pub(super) const fn forbid_formatting(&mut self) {
-        if let Self::Opener(opener) = self {
+        if let Startup::Opener(opener) = &mut self.startup {
             opener.forbid_formatting();
         }
     }
 }
 
-/// The results of the last attempt to open the volume, and the progress of a reformat.
-#[derive(Default)]
-pub(super) struct VolumeState {
-    id: Option<VolumeId>,
-    /// Why this node cannot serve the volume's store.
-    obstacle: Option<Error>,
-    /// Set if this node must not lead: from then on, calls fail until it has found a leader.
-    follows_by: Option<Instant>,
-    /// The current attempt is for a reformat.
-    is_reformatting: bool,
-    /// The node unmounts for a reformat, and does not end afterwards.
-    pub(super) is_leaving: bool,
-    /// See [`Reformat::unfenceable`].
-    unfenceable: Option<Ballot>,
-}
-
-fn pool(mount: &mut Option<StoreMount>) -> &mut Pool {
+pub(super) fn pool(mount: &mut Option<StoreMount>) -> &mut Pool {
     expect_mount(mount).service().server.as_mut().memory()
 }
 
@@ -81,7 +90,7 @@ fn poll_opener(opener: &mut Opener, now: Instant, buffer: &mut [u8]) -> Step {
 impl Engine {
     /// Generates a new node ID (rid), and resets the disk and the network. Returns a new seed.
     #[inline(never)]
-    fn renew_identity(
+    pub(super) fn renew_identity(
         &mut self,
         kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
     ) -> Result<[u8; SEED_BYTES], crate::Error> {
@@ -91,87 +100,35 @@ impl Engine {
         Ok(crate::mount::seed(&random))
     }
 
-    /// Replaces the mount with one that has a new node ID, and moves the jobs and the store's memory to it.
-    #[inline(never)]
-    pub(super) fn remount(
-        &mut self,
-        kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
-    ) -> Result<(), crate::Error> {
-        let seed = self.renew_identity(kit)?;
-
-        for job in &mut self.jobs().lanes {
-            job.interrupt();
-        }
-        let jobs = take(self.jobs());
-        let areas = take(pool(self.mount));
-
-        if let Some(volume) = self.volume.id {
-            kit.bind_volume(volume);
-            // A leader that waits still answers pings, so the wait adds to the failover time.
-            kit.disk
-                .set_read_retry_time(self.config.silence_max.times(2).divided(3));
-        }
-
-        self.polled_at = kit.now();
-        self.phase = Phase::Mounted;
-
-        // Without a usable store, the idle tag replaces the boot ID. It tells the peer's reformat that this
-        // voter keeps no data here. That is harmless without a host ID, as boot IDs are then never compared.
-        let boot = self.config.boot;
-        if self.volume.obstacle.is_some() && self.config.host.0 == 0 {
-            self.config.boot = idle_tag(&kit.board.fence_param(), self.config.checksum);
-        }
-        self.build_mount(&seed, areas, jobs);
-        self.config.boot = boot;
-        if self.wants_conversion {
-            self.convert_volume();
-        }
-
-        if let Some(deadline) = &mut self.volume.follows_by {
-            *deadline = self.polled_at + JOIN_TIME;
-            expect_mount(self.mount).set_eagerness(Eagerness::Unwilling);
-        }
-        Ok(())
-    }
-
-    /// Whether the volume had a usable store at the start, or has shown one since.
-    pub(super) fn has_store(&mut self) -> bool {
-        self.volume.obstacle.is_none() || expect_mount(self.mount).service().has_answered
-    }
-
-    /// The peer of the reformat call, unless that call has ended.
-    fn pending_reformat(&mut self) -> Option<FenceParam> {
-        let peer = self.reformat_peer?;
-        (!self.jobs().lanes[CALL].has_progress()).then_some(peer)
-    }
-
     /// Starts an attempt to open the volume, or to perform the pending reformat.
     #[inline(never)]
     fn begin_attempt(
         &mut self,
         kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
+        left: Option<LeftVolume>,
     ) -> Result<(), crate::Error> {
-        let before = take(&mut self.volume);
-        let peer = self.pending_reformat();
-        let Some(peer) = peer else {
+        let Some(peer) = self.pending_reformat() else {
             return self.begin_opening(kit, None);
         };
 
         // A call leaves a mounted volume only once.
-        if before.is_leaving {
-            self.reformat_peer = None;
+        if left.is_some() {
+            self.own_call.drop_reformat();
         }
-        self.volume.is_reformatting = true;
         self.jobs().lanes[CALL].begin_erasure();
         self.renew_identity(kit)?;
 
         let reformat = Reformat {
             peer,
             slot: self.options.slot,
-            unfenceable: before.id.zip(before.unfenceable),
+            unfenceable: left.and_then(|left| Some((left.id, left.unfenceable?))),
         };
         self.begin_examining(kit, Some(reformat));
         Ok(())
+    }
+
+    fn is_reformatting(&self) -> bool {
+        matches!(&self.phase, Phase::Opening(attempt) if attempt.is_reformatting)
     }
 
     #[inline(never)]
@@ -192,8 +149,11 @@ impl Engine {
                 .max(declared.total_blocks()),
             is_networked: !kit.network.is_point_to_point(),
         };
-        let examiner = Examiner::new(&self.config, capacity, reformat);
-        self.phase = Phase::Opening(Startup::Examiner(examiner));
+
+        self.phase = Phase::Opening(Attempt {
+            is_reformatting: reformat.is_some() || self.is_reformatting(),
+            startup: Startup::Examiner(Examiner::new(&self.config, capacity, reformat)),
+        });
     }
 
     /// Starts the opener, which erases only with a `peer`. The random ID and key are for a new volume.
@@ -218,10 +178,13 @@ impl Engine {
         if !self.options.formats_blank {
             opener.forbid_formatting();
         }
-        self.phase = Phase::Opening(Startup::Opener(match peer {
-            Some(peer) => opener.erasing(peer),
-            None => opener,
-        }));
+        self.phase = Phase::Opening(Attempt {
+            is_reformatting: peer.is_some(),
+            startup: Startup::Opener(match peer {
+                Some(peer) => opener.erasing(peer),
+                None => opener,
+            }),
+        });
         Ok(())
     }
 
@@ -238,13 +201,20 @@ impl Engine {
         }
 
         let step = match (&mut self.phase, kit.disk.buffer()) {
-            (Phase::Opening(Startup::Opener(opener)), Some(buffer)) => poll_opener(opener, now, buffer),
-            (Phase::Opening(Startup::Examiner(examiner)), Some(buffer)) => match examiner.conclusion() {
-                Some(conclusion) => return self.conclude(kit, conclusion).map(|()| Duration::ZERO),
-                None => examiner.poll(now, &self.config, buffer),
+            (Phase::Closed(closed), _) => {
+                if now >= closed.until {
+                    let left = closed.left;
+                    return self.begin_attempt(kit, left).map(|()| Duration::ZERO);
+                }
+                Step::Wait(Some(closed.until))
+            }
+            (Phase::Opening(attempt), Some(buffer)) => match &mut attempt.startup {
+                Startup::Opener(opener) => poll_opener(opener, now, buffer),
+                Startup::Examiner(examiner) => match examiner.conclusion() {
+                    Some(conclusion) => return self.conclude(kit, conclusion).map(|()| Duration::ZERO),
+                    None => examiner.poll(now, &self.config, buffer),
+                },
             },
-            (&mut Phase::Closed { until }, _) if now < until => Step::Wait(Some(until)),
-            (Phase::Closed { .. }, _) => return self.begin_attempt(kit).map(|()| Duration::ZERO),
             _ => Step::Wait(None),
         };
 
@@ -255,15 +225,15 @@ impl Engine {
                     self.handle_fence(kit.now(), request.victim.ballot, outcome);
                 }
             }
-            Step::Wait(_) if kit.disk.buffer().is_none() && kit.disk.is_lost(&kit.clock) => {
-                return Err(crate::Error::DiskLost);
-            }
             &Step::Wait(until) => {
+                if kit.disk.buffer().is_none() && kit.disk.is_lost(&kit.clock) {
+                    return Err(crate::Error::DiskLost);
+                }
                 let network = kit.network.flush(now);
                 return Ok(kit.time_to_sleep(until, network));
             }
             Step::Done(Ok(_)) => self.begin_examining(kit, None),
-            &Step::Done(Err(error)) => self.conclude(kit, Conclusion::Refuse(Error::Volume(error)))?,
+            &Step::Done(Err(error)) => self.fail_attempt(kit, Error::Volume(error)),
             _ => {}
         }
         Ok(Duration::ZERO)
@@ -274,24 +244,21 @@ impl Engine {
         kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
         conclusion: Conclusion,
     ) -> Result<(), crate::Error> {
-        let error = match conclusion {
-            Conclusion::Open(peer) => return self.begin_opening(kit, Some(peer)),
-            Conclusion::Mount(id, obstacle) => {
-                self.volume.id = Some(id);
-                self.volume.obstacle = obstacle;
-                return self.remount(kit);
-            }
+        match conclusion {
+            Conclusion::Open(peer) => self.begin_opening(kit, Some(peer)),
+            Conclusion::Mount(id, obstacle) => self.remount(kit, MountedVolume::to_lead(id, obstacle)),
             Conclusion::Follow(id, obstacle) => {
                 kit.board.warn(crate::Error::StoreMismatch);
-                self.volume.id = Some(id);
-                self.volume.obstacle = Some(obstacle);
-                // `remount` replaces this placeholder with the real deadline.
-                self.volume.follows_by = Some(Instant::NEVER);
-                return self.remount(kit);
+                self.remount(kit, MountedVolume::to_follow(id, obstacle))
             }
-            Conclusion::Refuse(error) => error,
-        };
+            Conclusion::Refuse(error) => {
+                self.fail_attempt(kit, error);
+                Ok(())
+            }
+        }
+    }
 
+    fn fail_attempt(&mut self, kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>, error: Error) {
         kit.board.warn(crate::Error::NoVolume);
         match error {
             Error::VolumeMismatch => kit.board.warn(crate::Error::StoreMismatch),
@@ -299,103 +266,29 @@ impl Engine {
             _ => {}
         }
 
-        // The other errors may be transient, so a later call waits for the next attempt.
-        self.volume.obstacle = Some(error).filter(|error| !matches!(error, Error::Volume(_)));
-        self.phase = Phase::Closed {
-            until: kit.now() + REOPEN_DELAY,
-        };
-
         // A reformat that began during this attempt survives its failure, because the next one performs it.
-        if self.volume.is_reformatting || self.reformat_peer.is_none() {
+        if self.is_reformatting() || !self.own_call.is_reformat() {
             self.abort_jobs(error);
         }
-        Ok(())
-    }
 
-    /// Fails calls at once if the store is known to be unusable, instead of letting them time out.
-    pub(super) fn fail_unservable_jobs(&mut self) {
-        let format = self.unsupported_format();
-        let obstacle = self.volume.obstacle;
-        // A refusal counts once, because the leader's store may start at any time. A reformat acts on it itself.
-        let is_refused =
-            self.reformat_peer.is_none() && take(&mut expect_mount(self.mount).service().is_refused);
-        // A node that must not lead has waited in vain for a leader.
-        let is_alone = self
-            .volume
-            .follows_by
-            .is_some_and(|deadline| self.polled_at >= deadline)
-            && expect_mount(self.mount).service().leader.is_none();
-
-        let error = match self.phase {
-            Phase::Closed { .. } => obstacle,
-            Phase::Mounted if is_refused || is_alone => format.map(Error::StoreFormat).or(obstacle),
-            Phase::Mounted => format.map(Error::StoreFormat),
-            _ => None,
-        };
-        let Some(error) = error else { return };
-
-        if is_refused {
-            for watch in &mut self.jobs().lanes[CALL + 1..] {
-                watch.abort(error);
-            }
-        }
-
-        // A factory reset creates a missing store.
-        let allows_maintenance =
-            matches!(self.phase, Phase::Mounted) && !is_alone && !matches!(error, Error::StoreFormat(_));
-        if self.reformat_peer.is_none() && !(allows_maintenance && self.jobs().lanes[CALL].is_maintenance()) {
-            self.jobs().lanes[CALL].abort(error);
-        }
-    }
-
-    /// Unmounts for a pending reformat, if the mount shows that it will not get a store. The examiner then
-    /// decides whether the volume may be erased.
-    pub(super) fn leave_for_reformat(
-        &mut self,
-        kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
-    ) {
-        if self.volume.is_leaving {
-            return self.jobs().lanes[CALL].wait_for_volume();
-        }
-        let Some(peer) = self.pending_reformat() else {
-            return;
-        };
-        if kit.is_unmounting {
-            return;
-        }
-
-        let mount = expect_mount(self.mount);
-        // A stranger is a former leader that is neither of the pair's two controllers.
-        let is_stranger = |leader: &LogEntry| ![peer, kit.board.fence_param()].contains(&leader.fence_param);
-        self.volume.unfenceable = mount
-            .unfenceable_predecessor()
-            .filter(is_stranger)
-            .map(|leader| leader.ballot);
-        // Leave if the leader has no store. Without a leader, leave if the store is known to be unusable,
-        // or if a stranger that cannot be fenced blocks the election.
-        self.volume.is_leaving = match mount.connected_to() {
-            Some(_) => mount.service().is_refused,
-            None => self.volume.obstacle.is_some() || self.volume.unfenceable.is_some(),
-        };
-
-        if self.volume.is_leaving {
-            mount.unmount(kit.now());
-        }
-    }
-
-    /// Whether the node opens the volume again after its mount has ended in this way.
-    pub(super) const fn reopens_after(&self, how: Unmounted) -> bool {
-        self.volume.is_leaving && !matches!(how, Unmounted::Forced | Unmounted::NotSteppedDown)
+        self.phase = Phase::Closed(Closed {
+            until: kit.now() + REOPEN_DELAY,
+            // The other errors may be transient, so a later call waits for the next attempt.
+            obstacle: Some(error).filter(|error| !matches!(error, Error::Volume(_))),
+            left: None,
+        });
     }
 
     #[inline(never)]
     pub(super) fn complete_disk(&mut self, kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>) {
         kit.complete_disk(|now, id, outcome| match &mut self.phase {
-            Phase::Opening(Startup::Opener(opener)) => opener.handle_disk(now, id, outcome),
-            Phase::Opening(Startup::Examiner(examiner)) => {
-                examiner.handle_disk(now, id, outcome, &self.config, pool(self.mount));
-            }
-            Phase::Mounted => expect_mount(self.mount).handle_disk(now, id, outcome),
+            Phase::Opening(attempt) => match &mut attempt.startup {
+                Startup::Opener(opener) => opener.handle_disk(now, id, outcome),
+                Startup::Examiner(examiner) => {
+                    examiner.handle_disk(now, id, outcome, &self.config, pool(self.mount))
+                }
+            },
+            Phase::Mounted(_) => expect_mount(self.mount).handle_disk(now, id, outcome),
             _ => {}
         });
     }

@@ -35,7 +35,7 @@ const TABLE_BLOCKS: u64 = 2;
 
 /// The boot ID of a store node on a volume that it cannot serve. Other firmware on the same board has
 /// the same fence parameter, so only this tag shows that a voter has no data of its own there.
-pub(super) fn idle_tag(param: &FenceParam, checksum: Checksum) -> BootId {
+pub(in crate::kv::engine) fn idle_tag(param: &FenceParam, checksum: Checksum) -> BootId {
     let mut tag = BootId(*b"kv-no-store-\0\0\0\0");
     tag.0[12..].copy_from_slice(&checksum(&param.0).to_le_bytes());
     tag
