@@ -204,6 +204,12 @@ impl Election {
         }
     }
 
+    /// See [`Mount::end_holdoff`](crate::Mount::end_holdoff).
+    #[cfg_attr(not(feature = "voter"), allow(dead_code))]
+    pub(crate) fn end_holdoff(&mut self) {
+        self.voter.holdoff.end();
+    }
+
     /// See [`Mount::presume_leader_alive`](crate::mount::Mount::presume_leader_alive).
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) const fn presume_leader_alive(&mut self, until: Instant) {

@@ -179,6 +179,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
+    /// For the Linux platform: ends the pause of [`is_holding_off`](Self::is_holding_off), and resets its backoff.
+    #[doc(hidden)]
+    pub fn end_holdoff(&mut self) {
+        if let Some(election) = &mut self.election {
+            election.end_holdoff();
+        }
+    }
+
     /// For the Linux platform: this voter still rings the doorbell for the leader that the superblock names, but does
     /// not challenge it before `until`.
     #[doc(hidden)]

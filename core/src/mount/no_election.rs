@@ -30,6 +30,7 @@ impl Election {
         set_wanted(&mut self, Instant, bool, Option<Lost>);
         set_admitted(&mut self, bool);
         set_eagerness(&mut self, Eagerness);
+        end_holdoff(&mut self);
         presume_leader_alive(&mut self, Instant);
         set_others_write_time(&mut self, Duration);
         use_board_timing(&mut self, bool);

@@ -7,9 +7,7 @@
 //! That leader may also be serving behind a broken network. So the voter first rings the doorbell, as a pre-candidate
 //! that does not presume it dead. It then only follows, because pre-candidates compete for the support of the others.
 
-use ostrakon_core::{
-    Ballot, Duration, Eagerness, Instant, LogEntry, Memory, Mount, Service, SuperView, VolumeId,
-};
+use ostrakon_core::{Ballot, Duration, Instant, LogEntry, Memory, Mount, Service, SuperView, VolumeId};
 use ostrakon_fence::FenceConfig;
 use ostrakon_linux_shim::clock;
 use ostrakon_offline::{Region, Volume};
@@ -99,14 +97,17 @@ impl BootWait {
             || self.runtime.is_confirmed(self.volume, awaited.entry.ballot)
     }
 
-    /// Keeps this voter from becoming a candidate. That overrides the priority which the loop's extension sets in
-    /// each turn.
-    pub(super) fn hold<M: Memory, S: Service>(&self, now: Instant, mount: &mut Mount<M, S>) {
-        let Some(awaited) = &self.awaited else { return };
-        mount.presume_leader_alive(awaited.until);
-        if awaited.named.is_none() || now >= awaited.rings_until {
-            mount.set_eagerness(Eagerness::Unwilling);
+    /// Keeps this voter from challenging the last leader.
+    pub(super) fn hold<M: Memory, S: Service>(&self, mount: &mut Mount<M, S>) {
+        if let Some(awaited) = &self.awaited {
+            mount.presume_leader_alive(awaited.until);
         }
+    }
+
+    /// Whether this voter must not even be a pre-candidate, because it has no doorbell to ring.
+    pub(super) fn only_follows(&self, now: Instant) -> bool {
+        self.awaited
+            .is_some_and(|awaited| awaited.named.is_none() || now >= awaited.rings_until)
     }
 
     pub(super) fn end<M: Memory, S: Service>(self, mount: &mut Mount<M, S>) {

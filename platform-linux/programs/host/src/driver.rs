@@ -402,7 +402,6 @@ impl<'a> Driver<'a> {
         }
 
         let steered_at = self.run_extension(extension, mount);
-        self.voter.apply_boot_wait(mount);
         self.voter.seek_successor(self.system, mount);
         if let Some(mirror) = &mut self.voter.mirror {
             mirror.turn(mount);
@@ -450,6 +449,7 @@ impl<'a> Driver<'a> {
                 runner.renew_stamp();
             }
         }
+        self.voter.apply_eagerness(mount, steering.eagerness);
         self.voter.delays_unmount = steering.delays_unmount;
         if steering.switches_over {
             self.voter.switch_over(mount);

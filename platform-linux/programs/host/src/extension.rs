@@ -3,7 +3,7 @@
 //! commands are built on it.
 
 use ostrakon_core::platform::earliest;
-use ostrakon_core::{Instant, Mount};
+use ostrakon_core::{Eagerness, Instant, Mount};
 use ostrakon_supervisor::StopKind;
 use ostrakon_supervisor::service::StampCheck;
 
@@ -26,6 +26,8 @@ pub enum ServicePolicy {
 pub struct Steering {
     /// Applies until the next turn.
     pub course: ServicePolicy,
+    /// How soon to become a candidate; `None` is the usual time. Applies until the next turn.
+    pub eagerness: Option<Eagerness>,
     /// What a start of the program checks on its filesystems. Applies until the next turn.
     pub stamp_check: Option<StampCheck>,
     /// Ask the running service to renew the stamp of its filesystems.
@@ -45,6 +47,7 @@ impl Steering {
     pub(super) fn lasting(&self) -> Self {
         Self {
             course: self.course,
+            eagerness: self.eagerness,
             stamp_check: self.stamp_check.clone(),
             delays_unmount: self.delays_unmount,
             ..Self::default()
@@ -75,7 +78,7 @@ impl<S> LoopExtension<S> for () {
     }
 }
 
-/// Combines two optional extensions. The second chooses the `ServicePolicy`.
+/// Combines two optional extensions. The second chooses the `ServicePolicy` and the eagerness.
 pub struct ExtensionPair<'a, A, B>(pub Option<&'a mut A>, pub Option<&'a mut B>);
 
 impl<S, A: LoopExtension<S>, B: LoopExtension<S>> LoopExtension<S> for ExtensionPair<'_, A, B> {

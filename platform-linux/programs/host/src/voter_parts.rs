@@ -7,7 +7,9 @@ use std::io;
 use std::sync::Arc;
 
 use ostrakon_core::platform::earliest;
-use ostrakon_core::{Config, Duration, FenceOutcome, Instant, Leadership, Memory, Mount, Remains, Service};
+use ostrakon_core::{
+    Config, Duration, Eagerness, FenceOutcome, Instant, Leadership, Memory, Mount, Remains, Service,
+};
 use ostrakon_fence::{FenceConfig, Fenceability, Fencer, How, Trial};
 use ostrakon_linux_shim::clock;
 use ostrakon_supervisor::{ProgramOptions, Runner, StopKind};
@@ -230,13 +232,25 @@ impl VoterParts {
         self.program_changed = true;
     }
 
-    pub(super) fn apply_boot_wait<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
+    /// The only place that sets the eagerness: the extension's choice, unless the last leader may still be booting.
+    pub(super) fn apply_eagerness<M: Memory, S: Service>(
+        &mut self,
+        mount: &mut Mount<M, S>,
+        chosen: Option<Eagerness>,
+    ) {
         let now = clock::now();
         if let Some(wait) = self.boot_wait.take_if(|wait| wait.is_over(now, mount)) {
             wait.end(mount);
         } else if let Some(wait) = &self.boot_wait {
-            wait.hold(now, mount);
+            wait.hold(mount);
         }
+
+        let only_follows = self.boot_wait.as_ref().is_some_and(|wait| wait.only_follows(now));
+        mount.set_eagerness(if only_follows {
+            Eagerness::Unwilling
+        } else {
+            chosen.unwrap_or(Eagerness::Usual)
+        });
     }
 
     pub(super) fn seek_successor<M: Memory, S: Service>(&self, system: &System, mount: &mut Mount<M, S>) {

@@ -152,6 +152,11 @@ impl Member {
         Some(&self.snapshot.as_ref()?.bulletin)
     }
 
+    /// How soon the bulletin wants this host, whose mount is `id`, to become a candidate.
+    pub(super) fn eagerness(&self, id: MountId) -> Eagerness {
+        eagerness(id, &self.own, self.bulletin(), self.best_standby)
+    }
+
     /// Whether this host would start the service if it were elected.
     pub(super) fn may_run(&self) -> bool {
         self.own.obstacle.is_none() && !self.own.mounted_by_hand && !self.reporter.profile.cannot_run
@@ -335,9 +340,8 @@ impl Member {
         }
 
         self.retry = Retry::Allowed;
-        // An invitation resets core's backoff, which would otherwise grow until the cluster mostly has no leader
-        // to answer an operator's commands. The caller then sets the actual eagerness.
-        mount.set_eagerness(Eagerness::Invited);
+        // Core's backoff would otherwise grow until the cluster mostly has no leader to answer an operator's commands.
+        mount.end_holdoff();
     }
 
     /// Recomputes whether this host is eligible to run the service, and reports a change.
@@ -434,7 +438,6 @@ impl Member {
         self.update_stamps();
         self.allow_retry(now, mount);
         self.update_obstacle(now, &mut notices);
-        mount.set_eagerness(eagerness(id, &self.own, self.bulletin(), self.best_standby));
 
         let renews_stamp = self.advance_final_stamp(now, mount.service().board(), is_leaving);
         let policy = self.service_action(mount.service().board());

@@ -109,15 +109,21 @@ impl Node {
         let param = host.config.voter.map(|voter| voter.fence_param);
         self.start_monitors(id, replicated, param.unwrap_or_default())?;
         if let Some(health) = &mut self.carried.health {
-            health.application.required = label.map(|label| label.to_string());
+            health.components.application.required = label.map(|label| label.to_string());
             if let Some(fence_config) = &host.means {
                 let known = self.application.map(|own| own.spec.label()).or(label);
-                health.application.watch_host(known, fence_config, &self.orders);
+                health
+                    .components
+                    .application
+                    .watch_host(known, fence_config, &self.orders);
             }
             if let (Some(own), Some(fence_config)) = (self.application, &host.means) {
-                health
-                    .application
-                    .start(own.spec.label(), fence_config, own.client_hosts, &self.orders);
+                health.components.application.start(
+                    own.spec.label(),
+                    fence_config,
+                    own.client_hosts,
+                    &self.orders,
+                );
             }
         }
 
@@ -241,11 +247,11 @@ impl Node {
 
             let health = HealthMonitor::watch(volume, own, network, check, grower, &self.orders);
             let health = self.carried.health.insert(health);
-            health.gateway = self.gateway_health.clone();
+            health.components.gateway = self.gateway_health.clone();
             if options.replica.is_some() {
-                health.watch_mirror(Arc::clone(&self.carried.mirror_health));
+                health.components.mirror = Some(Arc::clone(&self.carried.mirror_health));
             } else {
-                health.cloned_disk.probe(&options.device);
+                health.components.cloned_disk.probe(&options.device);
             }
         }
 
@@ -254,7 +260,7 @@ impl Node {
         {
             let policy = service.policy.clone();
             let orders = self.orders.clone();
-            let network = health.network.clone();
+            let network = health.components.network.clone();
             let member = Member::new(policy, &service.parts, volume, orders, network, profile(options));
             self.carried.member = Some(member.map_err(failed("cannot monitor the service"))?);
         }
@@ -307,7 +313,10 @@ impl Node {
                 .map_err(failed("cannot listen for the other replica's connection"))?;
         } else if let Some(health) = &mut self.carried.health {
             let io_timeout = self.setup.options.io_timeout;
-            health.cloned_disk.attach(host.device(), io_timeout, &self.orders);
+            health
+                .components
+                .cloned_disk
+                .attach(host.device(), io_timeout, &self.orders);
         }
 
         // Unless the seat is quiet, a write of an earlier mount may land for one more I/O timeout, and this

@@ -10,7 +10,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use ostrakon_core::{Duration, Eagerness, Event, Fault, Instant, VolumeId};
+use ostrakon_core::{Duration, Event, Fault, Instant, VolumeId};
 use ostrakon_host::{DeviceHandle, HostEvent, Orders};
 use ostrakon_linux_shim::stderr_log::log_error;
 
@@ -125,19 +125,21 @@ impl ClonedDisk {
         }
     }
 
-    /// Call this last in a loop iteration, because it overrides the election priority. Returns when the
-    /// event loop must next run.
-    pub(super) fn finish_turn(
+    /// Whether this disk has lacked the leader's marker, or the search for the last one has yet to end.
+    pub(super) fn bars_candidacy(&self, now: Instant, mount: &VoterMount) -> bool {
+        self.write_proof
+            .as_ref()
+            .is_some_and(|proof| self.copied_seq.is_some() || proof.delays_election(now, mount))
+    }
+
+    /// Sends the requests of the repeated proof. Returns when the event loop must next run.
+    pub(super) fn send(
         &mut self,
         now: Instant,
         mount: &mut VoterMount,
         has_service: bool,
     ) -> Option<Instant> {
-        let proof = self.write_proof.as_mut()?;
-        if self.copied_seq.is_some() || proof.delays_election(now, mount) {
-            mount.set_eagerness(Eagerness::Unwilling);
-        }
-        proof.turn(now, mount, has_service)
+        self.write_proof.as_mut()?.turn(now, mount, has_service)
     }
 
     /// A new mount learns of the record in its first loop iteration, long before it could become a

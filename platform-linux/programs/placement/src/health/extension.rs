@@ -25,16 +25,16 @@ impl VoterExtension<'_> {
         if has_command {
             let others = board.roster_server().roster().others();
             let standbys = others.filter(|(_, voter)| voter.role != Role::OnlyVotes);
-            self.health.knocks = Knocks::at(standbys.map(|(_, voter)| voter.addr));
+            self.health.ports.knocks = Knocks::at(standbys.map(|(_, voter)| voter.addr));
         }
 
-        let has_knock = self.health.listener.take_knock();
+        let has_knock = self.health.ports.listener.take_knock();
         if has_knock {
-            self.health.cloned_disk.handle_knock();
+            self.health.components.cloned_disk.handle_knock();
         }
 
         if has_command || has_knock {
-            self.health.exchange.urge();
+            self.health.link.exchange.urge();
             if let Some(member) = &mut self.member {
                 member.poll_at_once();
             }
@@ -46,37 +46,37 @@ impl LoopExtension<NodeService> for VoterExtension<'_> {
     fn hear(&mut self, event: &HostEvent) -> bool {
         self.health.fence_devices.handle_event(event);
         self.health.unreturned.handle_event(event);
-        if self.health.cloned_disk.handle_event(event) {
+        if self.health.components.cloned_disk.handle_event(event) {
             return true;
         }
 
         let is_own =
             self.health.handle_event(event) || self.member.as_mut().is_some_and(|member| member.hear(event));
-        self.health.has_response |= is_own;
+        self.health.link.has_response |= is_own;
         is_own
     }
 
     fn turn(&mut self, now: Instant, mount: &mut VoterMount, acts: bool) -> Steering {
-        self.health.receive(now, mount);
-        self.health.cloned_disk.receive(now, mount);
+        self.health.link.receive(now, mount);
+        self.health.components.cloned_disk.receive(now, mount);
         self.spread_news(mount);
 
         let is_ordered = self.health.orders.standing() == Order::Unmount && !mount.is_unmounting();
         let mut steering = Steering::default();
         if let Some(member) = &mut self.member {
-            steering = member.decide(now, mount, acts, is_ordered, self.health.roster.as_ref());
+            steering = member.decide(now, mount, acts, is_ordered, self.health.link.roster.as_ref());
             if std::mem::take(&mut member.wants_recheck) {
-                self.health.self_check.forget();
+                self.health.readiness.self_check.forget();
                 self.health.unreturned = UnreturnedHosts::default();
             }
         }
         // The member may have news too.
         self.spread_news(mount);
 
-        self.health.own.fenced_hosts = self
-            .health
-            .unreturned
-            .poll(now, mount, self.health.roster.as_ref());
+        self.health.own.fenced_hosts =
+            self.health
+                .unreturned
+                .poll(now, mount, self.health.link.roster.as_ref());
 
         self.health.poll_fence_devices(now, mount, self.member.as_deref());
         let own = self.health.turn(now, mount, self.member.as_deref_mut(), acts);
@@ -91,8 +91,9 @@ impl LoopExtension<NodeService> for VoterExtension<'_> {
             let awaits_stamp = self.member.as_deref().is_some_and(Member::awaits_final_stamp);
             steering.delays_unmount = !is_ordered || awaits_stamp || !board.prepare_stop(now);
         }
-        let for_marker = self.health.cloned_disk.finish_turn(now, mount, acts);
+        let for_marker = self.health.components.cloned_disk.send(now, mount, acts);
 
+        steering.eagerness = own.eagerness;
         steering.notices.extend(own.notices);
         steering.next_turn = earliest(&[steering.next_turn, own.next_turn, report, for_marker]);
         steering

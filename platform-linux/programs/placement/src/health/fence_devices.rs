@@ -168,9 +168,13 @@ impl HealthMonitor {
             return;
         }
 
-        if self.has_response {
+        if self.link.has_response {
             let snapshot = member.and_then(|member| member.snapshot.as_ref());
-            let view = ClusterView::new(0, self.roster.as_ref(), self.roster.as_ref().and(snapshot));
+            let view = ClusterView::new(
+                0,
+                self.link.roster.as_ref(),
+                self.link.roster.as_ref().and(snapshot),
+            );
             self.fence_devices.follow(&view, mount.rid().value());
         }
         self.fence_devices.poll(now, mount.connected_to().is_some());
