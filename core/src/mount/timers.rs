@@ -41,8 +41,12 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 }
                 Link::Connected | Link::Ended => None,
             },
-            Timer::Settled if self.served?.platform_acts() => None,
-            Timer::Settled => Some(self.election.as_ref()?.settles_at()),
+            Timer::Settled => {
+                if self.served?.platform_acts() {
+                    return None;
+                }
+                Some(self.election.as_ref()?.settles_at())
+            }
             Timer::StepDown => Some(self.served?.steps_down_by()? + STEP_DOWN_LATE_MAX),
             Timer::Shutdown => match self.lifecycle {
                 Lifecycle::ShuttingDown { until, .. } => until,

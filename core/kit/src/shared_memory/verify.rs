@@ -139,8 +139,11 @@ impl<M: Bus> Chip<'_, M> {
                 match result.and_then(|()| self.evaluate(&mut agreement, length, proof)) {
                     Ok(true) => return Ok(()),
                     Ok(false) => {}
-                    Err(error) if operation.retry_at_once(error, Effect::Harmless, limit).is_ok() => {}
                     Err(error) => {
+                        if operation.retry_at_once(error, Effect::Harmless, limit).is_ok() {
+                            continue;
+                        }
+
                         // A dead bus is not write protection. A timeout proves nothing, because the retries
                         // of a refused write end with one too.
                         if error != DiskError::TimedOut {

@@ -223,21 +223,28 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
     fn poll_listening(&mut self, now: Instant, index: usize, sink: &mut impl NetSink) {
         let socket = self.socket(index);
         match socket.state() {
-            State::Listen | State::SynReceived => {}
-            State::Closed => self.table.roles[index] = SocketRole::Free,
-            // Leave the established connection pending until core can accept it.
-            _ if !sink.may_accept(now) => {
-                // The handshake is complete, so its timeout must not abort the waiting connection.
-                socket.set_timeout(None);
-                self.table.due = self.table.due.or(Some(now + ACCEPT_INTERVAL));
+            State::Listen | State::SynReceived => return,
+            State::Closed => {
+                self.table.roles[index] = SocketRole::Free;
+                return;
             }
-            _ => match sink.accept(now) {
-                Some(conn) => {
-                    self.socket(index).set_timeout(None);
-                    self.table.roles[index] = SocketRole::Open(conn);
-                }
-                None => self.close(index),
-            },
+            _ => {}
+        }
+
+        // Leave the established connection pending until core can accept it.
+        if !sink.may_accept(now) {
+            // The handshake is complete, so its timeout must not abort the waiting connection.
+            socket.set_timeout(None);
+            self.table.due = self.table.due.or(Some(now + ACCEPT_INTERVAL));
+            return;
+        }
+
+        match sink.accept(now) {
+            Some(conn) => {
+                self.socket(index).set_timeout(None);
+                self.table.roles[index] = SocketRole::Open(conn);
+            }
+            None => self.close(index),
         }
     }
 

@@ -345,10 +345,12 @@ impl Applier {
                     Scanned::End => return Ok(None),
                 }
             }
-            _ if self.change_at_cursor(data, Table::KEYS, stamp, KeyMutation::Delete)? => {
+            _ => {
+                if !self.change_at_cursor(data, Table::KEYS, stamp, KeyMutation::Delete)? {
+                    return Ok(Some(Stage::Delete));
+                }
                 skip_row(&mut self.cursor);
             }
-            _ => return Ok(Some(Stage::Delete)),
         }
         Ok(Some(Stage::Find))
     }

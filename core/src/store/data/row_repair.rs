@@ -194,21 +194,24 @@ impl Mender {
                 result = Mended::LostPrivate(slot);
                 Task::RemovePrivate(slot)
             }),
-            // The guard removes one part, so the task repeats until none is left.
-            Task::RemovePrivate(slot) if remove_part(rows, &PrivatePart::key(slot, 0))? => self.task,
-            Task::RemovePrivate(_) => Task::Next,
+            // Each step removes one part, until none is left.
+            Task::RemovePrivate(slot) => {
+                let has_removed = remove_part(rows, &PrivatePart::key(slot, 0))?;
+                if has_removed { self.task } else { Task::Next }
+            }
             // The value is complete. A key with a lease also needs its attachment and the lease's row, but
             // a long key's attachment is left to the offline tool.
             Task::Chunks(_, 0, LeaseId::NONE) => self.advance(Task::Next),
             Task::Chunks(_, 0, lease) if Tail::of(&self.cursor).is_some() => Task::FindLease(lease),
             Task::Chunks(_, 0, lease) => Task::Attach(lease),
-            Task::Chunks(name, below, lease) if has(rows, &name.chunk(below - 1))? => {
-                Task::Chunks(name, below - 1, lease)
-            }
-            Task::Chunks(..) => {
-                // A value with a hole can never be served, so the key goes.
-                result = Mended::LostValue;
-                Task::Remove
+            Task::Chunks(name, below, lease) => {
+                if has(rows, &name.chunk(below - 1))? {
+                    Task::Chunks(name, below - 1, lease)
+                } else {
+                    // A value with a hole can never be served, so the key goes.
+                    result = Mended::LostValue;
+                    Task::Remove
+                }
             }
             Task::Attach(lease) => {
                 put_if_missing(
@@ -228,15 +231,18 @@ impl Mender {
                 put_if_missing(rows, &SavedResult::key(rows.holder(lease), 0), &saved.to_bytes())?;
                 self.advance(Task::Next)
             }
-            Task::FindLease(lease) => match Lease::key(lease) {
-                row if has(rows, &row)? => self.advance(Task::Next),
-                row if rows.may_be_lost(&row, &row) => {
+            Task::FindLease(lease) => {
+                let row = Lease::key(lease);
+                if has(rows, &row)? {
+                    self.advance(Task::Next)
+                } else if rows.may_be_lost(&row, &row) {
                     result = Mended::LostLeaseTime(lease);
                     Task::RestoreLease(lease, LOST_LEASE_MS)
+                } else {
+                    // Log replay revoked the lease, but missed this key. Let it expire again at once.
+                    Task::RestoreLease(lease, 0)
                 }
-                // Log replay revoked the lease, but missed this key. Let it expire again at once.
-                _ => Task::RestoreLease(lease, 0),
-            },
+            }
             Task::RestoreLease(lease, time_ms) => {
                 let value = Lease {
                     time_ms,

@@ -214,7 +214,8 @@ impl Disk<'_> {
             AfterRoots::CopyLog => RecoveryStage::LostCheckpoint(LossScan::new(&self.recovery.checkpoints)),
             // The newest record has one copy, and this block set holds its fallback's log. Restore the
             // second copy before that log is overwritten (F1).
-            AfterRoots::CompleteRoot if !core::mem::replace(&mut state.has_completed_checkpoint, true) => {
+            AfterRoots::CompleteRoot if !state.has_completed_checkpoint => {
+                state.has_completed_checkpoint = true;
                 RecoveryStage::CompleteCheckpoint {
                     copy: 0,
                     is_issued: false,

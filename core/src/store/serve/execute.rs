@@ -177,20 +177,28 @@ impl Engine<'_> {
                     Some(Failure::Damaged(self.disk.context.page_block(page_no))),
                 );
             }
-            Some(Err(StepError::Failure(Failure::Full))) => match self.reclaim_for_put() {
-                Ok(true) => {}
-                // An ordinary wait ends by itself. If no page is free, waiting cannot help.
-                Err(Stall::Wait) if !self.disk.tree.space.take_exhaustion() => return false,
-                Ok(false) | Err(_) => {
-                    let space = &mut *self.disk.tree.space.state;
-                    let usage = self.disk.context.layout.usage_pages(space, self.counters);
-                    space.refused_at = Some(usage);
-                    self.work.refusals += 1;
-                    self.finish(call, Some(Failure::Full));
-                }
-            },
+            Some(Err(StepError::Failure(Failure::Full))) => return self.reclaim_or_refuse(call),
             Some(Err(StepError::Failure(failure))) => self.finish(call, Some(failure)),
         }
+        true
+    }
+
+    /// Frees space for a call that has found the store full, or else fails it. Returns `false` for an ordinary wait.
+    fn reclaim_or_refuse(&mut self, call: u32) -> bool {
+        let reclaimed = self.reclaim_for_put();
+        if matches!(reclaimed, Ok(true)) {
+            return true;
+        }
+        // An ordinary wait ends by itself. If no page is free, waiting cannot help.
+        if matches!(reclaimed, Err(Stall::Wait)) && !self.disk.tree.space.take_exhaustion() {
+            return false;
+        }
+
+        let space = &mut *self.disk.tree.space.state;
+        let usage = self.disk.context.layout.usage_pages(space, self.counters);
+        space.refused_at = Some(usage);
+        self.work.refusals += 1;
+        self.finish(call, Some(Failure::Full));
         true
     }
 
@@ -280,7 +288,11 @@ impl Engine<'_> {
     fn stall(&mut self, call: Option<u32>, stall: Stall) -> bool {
         let block = match stall {
             Stall::Corrupt(page_no) => self.disk.context.page_block(page_no),
-            Stall::Wait if self.disk.tree.space.take_exhaustion() => {
+            Stall::Wait => {
+                if !self.disk.tree.space.take_exhaustion() {
+                    return false;
+                }
+
                 // S10 does not cover a record that an older release logged, or a tree that it overfilled.
                 let must_fit = matches!(&self.work.job, Job::Apply(record, _) if record.fits);
                 // Corrupt pages can also defeat packing, so a release build reports the store as stuck
@@ -291,7 +303,6 @@ impl Engine<'_> {
                 );
                 Failure::NO_FREE_PAGE
             }
-            Stall::Wait => return false,
         };
 
         let revision = self.counters.revision;

@@ -114,11 +114,15 @@ impl Tree<'_> {
         if let Some((next, rows)) = self.rows_to_move(&path)? {
             self.space.take_exhaustion();
             match self.move_rows(&mut path, next, rows) {
-                // Out of free pages. Move on, because a full merge elsewhere needs fewer.
-                Err(Stall::Wait) if self.space.take_exhaustion() => {}
                 Ok(None) => {}
                 Ok(Some(packed)) => return Ok(packed),
-                Err(stall) => return Err(stall),
+                Err(stall) => {
+                    // Without a free page, move on, because a full merge elsewhere needs fewer.
+                    let lacks_pages = matches!(stall, Stall::Wait) && self.space.take_exhaustion();
+                    if !lacks_pages {
+                        return Err(stall);
+                    }
+                }
             }
         }
 

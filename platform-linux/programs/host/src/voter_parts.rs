@@ -202,17 +202,17 @@ impl VoterParts {
         };
         match command {
             Order::Stay => {}
-            // The two early returns leave the order unapplied, so the next iteration tries it again.
-            Order::Unmount if self.delays_unmount => return,
-            Order::Unmount
-                if self
-                    .mirror
-                    .as_mut()
-                    .is_some_and(|mirror| !mirror.request_shutdown()) =>
-            {
-                return;
-            }
             Order::Unmount => {
+                // An early return leaves the order unapplied, so the next iteration tries it again.
+                if self.delays_unmount {
+                    return;
+                }
+                if let Some(mirror) = &mut self.mirror
+                    && !mirror.request_shutdown()
+                {
+                    return;
+                }
+
                 self.tasks.step_down = StopKind::Planned;
                 mount.unmount_within(now, self.planned_step_down_time);
             }

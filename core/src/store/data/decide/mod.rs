@@ -374,10 +374,12 @@ impl Decider {
         response: &mut ResponseCursor,
     ) -> Decided {
         match extension {
-            Extension::Grant { id, time_ms } if data.lease(id)?.is_none() => {
-                return self.grant(id, time_ms, response);
+            Extension::Grant { id, time_ms } => {
+                if data.lease(id)?.is_none() {
+                    return self.grant(id, time_ms, response);
+                }
+                self.succeeded = false;
             }
-            Extension::Grant { .. } => self.succeeded = false,
             Extension::KeysOf { lease, above } => {
                 return self.list_keys(data, lease, above, &mut [], response);
             }

@@ -310,18 +310,16 @@ fn supervise(
             Ok(LockEvent::Ended(HolderEnd::Ended(ending))) => return Ok(Ok(ending)),
             Ok(LockEvent::Ended(HolderEnd::Failed(why))) => return Err(io::Error::other(why)),
             Ok(LockEvent::Ended(HolderEnd::Unsupervised)) => return Ok(Err(UNSUPERVISED.to_owned())),
-            Ok(LockEvent::Confirmed(_)) if holder.has_lost_keeper()? => {
-                return Ok(Err(UNSUPERVISED.to_owned()));
-            }
-            Ok(LockEvent::Confirmed(Ok(Some(later)))) => {
-                until = until.max(later);
+            Ok(LockEvent::Confirmed(confirmation)) => {
+                if holder.has_lost_keeper()? {
+                    return Ok(Err(UNSUPERVISED.to_owned()));
+                }
+                match confirmation {
+                    Ok(Some(later)) => until = until.max(later),
+                    Ok(None) => return Ok(Err("its lock was deleted, or has expired".to_owned())),
+                    Err(error) => return Ok(Err(format!("its lock cannot be confirmed: {error}"))),
+                }
                 holder.extend(until);
-            }
-            Ok(LockEvent::Confirmed(Ok(None))) => {
-                return Ok(Err("its lock was deleted, or has expired".to_owned()));
-            }
-            Ok(LockEvent::Confirmed(Err(error))) => {
-                return Ok(Err(format!("its lock cannot be confirmed: {error}")));
             }
             Err(_) => {}
         }

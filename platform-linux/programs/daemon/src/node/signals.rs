@@ -63,16 +63,21 @@ pub fn handle_signals(
                         let _until_exit = guard.as_ref().map(Guard::release_watchdog);
                         std::process::exit(NOT_CLEAN.into());
                     }
-                    SIGTERM | SIGINT if std::mem::replace(&mut was_asked, true) => orders.give(Order::Force),
+                    SIGTERM | SIGINT if was_asked => orders.give(Order::Force),
                     SIGTERM | SIGINT => {
+                        was_asked = true;
                         orders.give(Order::Unmount);
                         // systemd may kill a node with a hung disk before it reaches its exit.
                         let _ = std::thread::Builder::new().spawn(explain_blocked_exit);
                     }
                     // These never escalate, because a closing terminal may send SIGHUP twice.
                     SIGHUP | SIGQUIT if !has_program => orders.give(Order::Unmount),
-                    SIGCHLD if gateway.as_ref().is_some_and(GatewayProcess::restart_if_crashed) => {}
-                    SIGCHLD => orders.give(Order::Unmount),
+                    SIGCHLD => {
+                        let stays = gateway.as_ref().is_some_and(GatewayProcess::restart_if_crashed);
+                        if !stays {
+                            orders.give(Order::Unmount);
+                        }
+                    }
                     _ => orders.pass_on(signal),
                 }
 

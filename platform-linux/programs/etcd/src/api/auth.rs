@@ -196,15 +196,19 @@ pub(crate) async fn authenticate(caller: &Caller, login: Login) -> Result<LoginR
 
     let user = match registry.users()?.directory.user(login.name.as_bytes()) {
         Ok(user) if !user.has_password() => return Err(AuthError::NoPassword.into()),
-        Ok(user) if password::matches(login.password, user.password.clone()).await? => user.clone(),
-        _ => {
-            let name = printable(login.name.chars().take(LOGGED_NAME_CHARS_MAX).collect::<String>());
-            WRONG_LOGIN.log(format_args!(
-                "authentication failed for user \"{name}\" from {}",
-                caller.origin
-            ));
-            return Err(AuthError::Failed.into());
+        Ok(user) => {
+            let matches = password::matches(login.password, user.password.clone()).await?;
+            matches.then(|| user.clone())
         }
+        Err(_) => None,
+    };
+    let Some(user) = user else {
+        let name = printable(login.name.chars().take(LOGGED_NAME_CHARS_MAX).collect::<String>());
+        WRONG_LOGIN.log(format_args!(
+            "authentication failed for user \"{name}\" from {}",
+            caller.origin
+        ));
+        return Err(AuthError::Failed.into());
     };
 
     loop {

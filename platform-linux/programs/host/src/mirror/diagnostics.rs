@@ -324,7 +324,7 @@ fn lost_undo_remedy() -> String {
 fn describe_undo_wait(undo: &UndoHealth) -> Option<String> {
     let cause = match &undo.obstacle {
         Some(obstacle) => obstacle.clone(),
-        None if undo.last_error? == IoError::Os(Errno::NOENT) => {
+        None if undo.last_error == Some(IoError::Os(Errno::NOENT)) => {
             format!(
                 "its undo file is missing. Restore that file, or {}",
                 lost_undo_remedy()

@@ -30,11 +30,22 @@ impl Claim {
     fn step<B: Blocks>(self, blocks: &mut B) -> Result<Self, B::Error> {
         Ok(match self {
             Self::WriteName => blocks.write_name().map(|()| Self::ReadDoor)?,
-            Self::ReadDoor if blocks.is_door_open()? => Self::CloseDoor,
+            Self::ReadDoor => {
+                if blocks.is_door_open()? {
+                    Self::CloseDoor
+                } else {
+                    Self::Lost
+                }
+            }
             Self::CloseDoor => blocks.close_door().map(|()| Self::ReadName)?,
-            Self::ReadName if blocks.has_own_name()? => Self::Won,
-            Self::Won => Self::Won,
-            Self::ReadDoor | Self::ReadName | Self::Lost => Self::Lost,
+            Self::ReadName => {
+                if blocks.has_own_name()? {
+                    Self::Won
+                } else {
+                    Self::Lost
+                }
+            }
+            Self::Won | Self::Lost => self,
         })
     }
 

@@ -139,13 +139,20 @@ impl<'a> Seats<'a> {
     }
 
     pub fn owner(&self, seat: SeatNumber) -> Result<SeatOwner> {
-        Ok(match self.recorded_hosts(seat).flatten().next() {
-            Some(holder) if Rules::ALL.has_seat(seat.index(), holder, &self.epoch_records) => {
+        if let Some(holder) = self.recorded_hosts(seat).flatten().next() {
+            let has_seat = Rules::ALL.has_seat(seat.index(), holder, &self.epoch_records);
+            return Ok(if has_seat {
                 SeatOwner::Host(holder)
-            }
-            // No record names a host. If the door is closed, a claim has begun but recorded no winner.
-            None if self.is_door_open(seat)? => SeatOwner::Nobody,
-            _ => SeatOwner::Unsettled,
+            } else {
+                SeatOwner::Unsettled
+            });
+        }
+
+        // No record names a host. If the door is closed, a claim has begun but recorded no winner.
+        Ok(if self.is_door_open(seat)? {
+            SeatOwner::Nobody
+        } else {
+            SeatOwner::Unsettled
         })
     }
 

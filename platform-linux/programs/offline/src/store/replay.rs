@@ -37,9 +37,14 @@ pub(super) fn replay(source: &mut Source<'_>, target: &mut Target<'_>) -> Result
                 return free_pages(source, target).map(|_| lacked_pages);
             }
             Some(_) => return Ok(lacked_pages),
-            // Retry once even if packing gained nothing: the released allocation zones may be enough.
-            None if free_pages(source, target)? || !lacked_pages => lacked_pages = true,
-            None => return Err(StoreError::NoFreePages),
+            None => {
+                // Retry once even if packing gained nothing: the released allocation zones may be enough.
+                let has_gained = free_pages(source, target)?;
+                if !has_gained && lacked_pages {
+                    return Err(StoreError::NoFreePages);
+                }
+                lacked_pages = true;
+            }
         }
     }
 }

@@ -270,13 +270,14 @@ pub(crate) fn upgrade_replica(volume: Volume, write: &mut Write<'_>) -> Result<V
 /// there was anything to do.
 pub fn upgrade(path: &Path, voters: Voters, leaders: Leaders, write: &mut Write<'_>) -> Result<bool> {
     // A read-only check comes first, so that a store which needs no upgrade need not be idle.
-    match Source::open(&Volume::open(path, Access::Read)?) {
-        Err(StoreError::NoStore) => return Ok(false),
-        Ok(source) if plan_upgrade(&source, leaders)?.is_none() => {
-            return Ok(false);
-        }
-        other => drop(other?),
+    let is_current = match Source::open(&Volume::open(path, Access::Read)?) {
+        Err(StoreError::NoStore) => true,
+        source => plan_upgrade(&source?, leaders)?.is_none(),
+    };
+    if is_current {
+        return Ok(false);
     }
+
     upgrade_locked(&LockedVolume::open(path, voters)?, leaders, write).map(|()| true)
 }
 

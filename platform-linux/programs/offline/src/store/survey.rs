@@ -625,14 +625,13 @@ impl<'a> Pass<'a> {
         // Each leaf's lower bound, its link and its last key.
         let mut kept: Vec<(Vec<u8>, Link, Vec<u8>)> = Vec::new();
         for (from, link) in std::mem::take(&mut self.found.leaves) {
-            let page = match self.source.page(link)? {
-                Some(page) => page,
-                // A running leader has reused it, so no later pass confirms this flaw.
-                None if self.found.is_outdated(self.source)? => {
-                    self.add_page_flaw(link, FlawKind::Rows(Vec::new(), None));
-                    break;
+            let Some(page) = self.source.page(link)? else {
+                if !self.found.is_outdated(self.source)? {
+                    return Err(ChangeError::Changed.into());
                 }
-                None => return Err(ChangeError::Changed.into()),
+                // A running leader has reused it, so no later pass confirms this flaw.
+                self.add_page_flaw(link, FlawKind::Rows(Vec::new(), None));
+                break;
             };
 
             let last = page.rows().last().map_or(from.clone(), |(key, _)| key.to_vec());

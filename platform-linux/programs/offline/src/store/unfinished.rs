@@ -136,7 +136,10 @@ pub(super) fn is_checkpoint_write(
             codec.read_root(found, at).is_some()
         }
         // It logs nothing of its own before its first checkpoint is durable (S2).
-        Some(1) if codec.judge_log(checkpoint, |at| source.read(at))?.0 > checkpoint.log_until => false,
+        Some(1) => {
+            let has_logged = codec.judge_log(checkpoint, |at| source.read(at))?.0 > checkpoint.log_until;
+            !has_logged && is_partial_write(found, new, Before::Anything)
+        }
         _ => is_partial_write(found, new, Before::Anything),
     })
 }

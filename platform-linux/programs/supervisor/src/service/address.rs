@@ -159,15 +159,16 @@ impl Address {
             return Ok(());
         };
 
-        match self
+        let deleted = self
             .protect_secondaries(&link)
-            .and_then(|()| address::delete(&link, self.ip, self.prefix))
+            .and_then(|()| address::delete(&link, self.ip, self.prefix));
+        if let Err(errno) = deleted
+            && errno != Errno::ADDRNOTAVAIL
+            && self.on_this_host()?.next().is_some()
         {
-            Err(errno) if errno != Errno::ADDRNOTAVAIL && self.on_this_host()?.next().is_some() => {
-                Err(errno.into())
-            }
-            _ => Ok(()),
+            return Err(errno.into());
         }
+        Ok(())
     }
 }
 

@@ -310,16 +310,15 @@ pub(super) fn count_done(
         // sorted order. Leased keys come last, and never count as done.
         let stored = stored.get_or_insert_with(|| entries(store, &spooled.key, Detail::Values));
         let is_ahead = |entry: &Result<Entry, _>| !entry.as_ref().is_ok_and(|entry| entry.key < spooled.key);
-        match stored.find(is_ahead).transpose()? {
-            Some(entry)
-                if entry.key == spooled.key
-                    && [entry.lease, spooled.lease] == [LeaseId::NONE; 2]
-                    && entry.value == value_of(&spooled)? =>
-            {
-                done += 1;
-            }
-            _ => break,
+        let Some(entry) = stored.find(is_ahead).transpose()? else {
+            break;
+        };
+
+        let is_same_key = entry.key == spooled.key && [entry.lease, spooled.lease] == [LeaseId::NONE; 2];
+        if !is_same_key || entry.value != value_of(&spooled)? {
+            break;
         }
+        done += 1;
     }
     Ok(done)
 }

@@ -333,15 +333,18 @@ impl Parser<'_> {
         let mut text = String::new();
         for &(_, key, before, is_required) in keys {
             match table.get(key) {
-                Some(value) if is_required && self.text_of(value)?.contains(',') => {
-                    return Err(self.error(value, format!("expected a {key} without a comma")));
-                }
                 Some(value) if key == "options" && value.get_ref().is_array() => {
                     for option in value.get_ref().as_array().into_iter().flatten() {
                         text += &format!("{before}{}", self.text_of(option)?);
                     }
                 }
-                Some(value) => text += &format!("{before}{}", self.text_of(value)?),
+                Some(value) => {
+                    let written = self.text_of(value)?;
+                    if is_required && written.contains(',') {
+                        return Err(self.error(value, format!("expected a {key} without a comma")));
+                    }
+                    text += &format!("{before}{written}");
+                }
                 None if is_required => {
                     return Err(self.error(part, format!("[[{kind}]] needs the key {key}")));
                 }
