@@ -3,7 +3,7 @@
 //! Core must not block, so `submit` only records a request. `complete` executes it between two iterations
 //! of the event loop.
 //!
-//! A *probe* is a read by which `SwapGuard` confirms that a removable disk still holds the mounted volume.
+//! A *volume check* is a read by which `SwapGuard` confirms that a removable disk still holds the mounted volume.
 //! It reads an *anchor*, which is one of a few blocks that every volume has.
 
 use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
@@ -225,11 +225,11 @@ impl<'a, D: Driver> BlockingDisk<'a, D> {
         }
         request.time_left(clock)?;
 
-        if let Some(probe) = self
+        if let Some(volume_check) = self
             .guard
             .read_back(|| clock.now(), request, self.driver.sector_bytes())
         {
-            let found = self.probe(clock, &probe, buffer, request.bytes());
+            let found = self.volume_check(clock, &volume_check, buffer, request.bytes());
             self.guard
                 .record_read_back(clock.now(), found.map(|(found, _)| found));
         }
@@ -276,16 +276,16 @@ impl<'a, D: Driver> BlockingDisk<'a, D> {
         is_held: bool,
     ) -> Result<(), DiskError> {
         let stop = request.rewrite.stop_to_check(request.first_block, buffer);
-        if let Some(probe) =
+        if let Some(volume_check) =
             self.guard
-                .probe_before(|| clock.now(), request, stop, self.driver.sector_bytes())
+                .volume_check_before(|| clock.now(), request, stop, self.driver.sector_bytes())
         {
-            let found = match self.probe(clock, &probe, buffer, request.bytes()) {
+            let found = match self.volume_check(clock, &volume_check, buffer, request.bytes()) {
                 Ok((found, true)) => Some(found),
                 _ => None,
             };
             request.time_left(clock)?;
-            if !request.rewrite.after_probe(found, stop.is_some())? {
+            if !request.rewrite.after_volume_check(found, stop.is_some())? {
                 return Ok(());
             }
         }
@@ -308,47 +308,47 @@ impl<'a, D: Driver> BlockingDisk<'a, D> {
 
     /// Reads while `buffer` begins with a write's data of this length. Returns what it has found, and whether that
     /// confirms the volume.
-    fn probe(
+    fn volume_check(
         &mut self,
         clock: &impl Clock,
-        probe: &PendingRequest,
+        volume_check: &PendingRequest,
         buffer: &mut [u8],
         length: usize,
     ) -> Result<(Found, bool), DiskError> {
-        // The probe overwrites the start of the data, so save that on the stack or in the buffer's unused part.
+        // The check overwrites the start of the data, so save that on the stack or in the buffer's unused part.
         let (data, spare) = buffer.split_at_mut_checked(length).ok_or(DiskError::Failed)?;
-        if probe.bytes() == SECTOR_BYTES {
-            self.probe_with_stack::<SECTOR_BYTES>(clock, probe, data)
+        if volume_check.bytes() == SECTOR_BYTES {
+            self.volume_check_with_stack::<SECTOR_BYTES>(clock, volume_check, data)
         } else if cfg!(feature = "voter") {
-            self.probe_with_stack::<BLOCK_BYTES>(clock, probe, data)
+            self.volume_check_with_stack::<BLOCK_BYTES>(clock, volume_check, data)
         } else {
             // An elector's stack has no space for a block, and a plain client never writes.
             let saved = spare.get_mut(..BLOCK_BYTES).ok_or(DiskError::Failed)?;
-            self.probe_and_restore(clock, probe, data, saved)
+            self.volume_check_and_restore(clock, volume_check, data, saved)
         }
     }
 
-    // Not inlined, so that the saved bytes are on the stack only during a probe of this size.
+    // Not inlined, so that the saved bytes are on the stack only during a check of this size.
     #[inline(never)]
-    fn probe_with_stack<const BYTES: usize>(
+    fn volume_check_with_stack<const BYTES: usize>(
         &mut self,
         clock: &impl Clock,
-        probe: &PendingRequest,
+        volume_check: &PendingRequest,
         data: &mut [u8],
     ) -> Result<(Found, bool), DiskError> {
-        self.probe_and_restore(clock, probe, data, &mut [0; BYTES])
+        self.volume_check_and_restore(clock, volume_check, data, &mut [0; BYTES])
     }
 
-    fn probe_and_restore(
+    fn volume_check_and_restore(
         &mut self,
         clock: &impl Clock,
-        probe: &PendingRequest,
+        volume_check: &PendingRequest,
         data: &mut [u8],
         saved: &mut [u8],
     ) -> Result<(Found, bool), DiskError> {
         let bytes = data.get_mut(..saved.len()).ok_or(DiskError::Failed)?;
         saved.copy_from_slice(bytes);
-        let is_confirmed = self.read(clock, probe, bytes);
+        let is_confirmed = self.read(clock, volume_check, bytes);
         let found = Found::compare(saved, bytes);
         bytes.copy_from_slice(saved);
         Ok((found, is_confirmed?))
@@ -387,7 +387,7 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
     }
 
     fn check_medium(&mut self, now: Instant) {
-        self.pending = self.pending.or_else(|| self.guard.early_probe(now));
+        self.pending = self.pending.or_else(|| self.guard.early_volume_check(now));
     }
 
     fn buffer(&mut self) -> Option<&mut [u8]> {
@@ -418,7 +418,7 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
         request.rewrite = attempt.rewrite;
         // `end_attempt` returns `true` if the request stays pending for another attempt.
         if !request.end_attempt(now, &mut self.failures, error, self.buffer, on_complete) {
-            self.pending = self.guard.data_probe(now);
+            self.pending = self.guard.data_volume_check(now);
         }
     }
 

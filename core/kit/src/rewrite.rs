@@ -1,8 +1,8 @@
 //! Decides whether `BlockingDisk` and `AsyncDisk` may repeat a failed write. `docs/internals/design.md` has the
 //! table of safe retries.
 //!
-//! An *attempt* holds the bus once: for the swap guard's probe, if one is due, and then for the write. Any failure
-//! makes a probe due. With ordered writes, its success shows that the failed write can no longer land.
+//! An *attempt* holds the bus once: for the swap guard's check, if one is due, and then for the write. Any failure
+//! makes a check due. With ordered writes, its success shows that the failed write can no longer land.
 
 use core::cell::Cell;
 
@@ -18,13 +18,13 @@ const FAILED_WRITES_MAX: u8 = 8;
 /// The same if they are slow, because heartbeats wait meanwhile.
 const SLOW_FAILED_WRITES_MAX: u8 = 2;
 
-/// The most attempts that are slow to fail. They suffice to probe each anchor.
+/// The most attempts that are slow to fail. They suffice to check each anchor.
 const SLOW_ATTEMPTS_MAX: u8 = 4;
 
 /// Longer than a usual transfer of the peer, and shorter than the initialization of a swapped card.
 const FIRST_WAIT_MAX: Duration = Duration::from_millis(150);
 
-/// What a probe has read, compared with the data of the write.
+/// What a check has read, compared with the data of the write.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Found {
     Same,
@@ -63,16 +63,16 @@ impl Rewrite {
         long_waits: 0,
     };
 
-    /// The superblock copy that the probe must read, if an earlier attempt may have put a clean stop there.
+    /// The superblock copy that the check must read, if an earlier attempt may have put a clean stop there.
     pub(crate) fn stop_to_check(self, block: u64, data: &[u8]) -> Option<BlockNo> {
         let was_issued = self.failed_writes > 0 || self.long_waits > 0;
         let is_claim = matches!(SuperBlock::peek_server(data), Some((_, false)));
         (was_issued && !is_claim && SUPER_COPIES.contains(&BlockNo(block))).then_some(BlockNo(block))
     }
 
-    /// Decides after the probe, whose result is `None` unless it has confirmed the volume. Returns whether the write
+    /// Decides after the check, whose result is `None` unless it has confirmed the volume. Returns whether the write
     /// follows. Otherwise an earlier attempt has completed it.
-    pub(crate) const fn after_probe(
+    pub(crate) const fn after_volume_check(
         &mut self,
         found: Option<Found>,
         checks_stop: bool,
@@ -98,7 +98,7 @@ impl Rewrite {
         }
     }
 
-    /// Records that the driver has failed the write. `is_ordered` says that it cannot land after the next probe.
+    /// Records that the driver has failed the write. `is_ordered` says that it cannot land after the next check.
     pub(crate) fn note_failure(&mut self, wait_limit: &WaitLimit, is_ordered: bool) {
         if wait_limit.is_exceeded.get() {
             // The driver has stopped before a command, so nothing is in flight.
@@ -120,7 +120,7 @@ impl Rewrite {
     }
 }
 
-/// Protects a write whose driver cannot hold the bus from the probe on. If the driver asks for the time left after
+/// Protects a write whose driver cannot hold the bus from the check on. If the driver asks for the time left after
 /// a long wait, the peer may have initialized another card meanwhile, so it gets an error instead.
 pub(crate) struct WaitLimit {
     wait_max: Option<Duration>,

@@ -72,7 +72,7 @@ pub(crate) struct PendingRequest {
     /// When the next attempt may begin.
     pub(crate) not_before: Instant,
     /// The swap guard has made this request, so core gets no completion.
-    pub(crate) is_early_probe: bool,
+    pub(crate) is_early_volume_check: bool,
 }
 
 impl PendingRequest {
@@ -114,7 +114,7 @@ impl PendingRequest {
             retry: Retry::NEW,
             diagnosis: Diagnosis::NEW,
             rewrite: Rewrite::NEW,
-            is_early_probe: false,
+            is_early_volume_check: false,
         }
     }
 
@@ -135,7 +135,7 @@ impl PendingRequest {
         )
     }
 
-    /// Makes a probe read only the first sector of its block.
+    /// Makes a check read only the first sector of its block.
     pub(crate) const fn shorten_to(&mut self, sector_bytes: u32) {
         self.sectors = (sector_bytes / SECTOR_BYTES as u32) as u16;
     }
@@ -171,7 +171,7 @@ impl PendingRequest {
         buffer: &[u8],
         on_complete: impl FnOnce(IoId, DiskOutcome<'_>),
     ) -> bool {
-        if self.is_early_probe {
+        if self.is_early_volume_check {
             return false;
         }
 
@@ -208,7 +208,7 @@ impl PendingRequest {
             error = Some(verdict);
         }
 
-        failures.suspects_bus = error == Some(DiskError::Failed) && !failures.has_probes;
+        failures.suspects_bus = error == Some(DiskError::Failed) && !failures.has_volume_checks;
         let bytes = buffer.get(..self.bytes()).unwrap_or_default();
         on_complete(self.id, self.outcome(error.map_or(Ok(bytes), Err)));
         false
@@ -298,7 +298,7 @@ pub(crate) struct FailureTracker {
     /// The next read waits out an error burst.
     suspects_bus: bool,
     /// The swap guard waits out bursts instead, by reading other blocks.
-    pub(crate) has_probes: bool,
+    pub(crate) has_volume_checks: bool,
 }
 
 impl FailureTracker {
@@ -308,13 +308,13 @@ impl FailureTracker {
             lost_at: Instant::NEVER,
             is_lost: false,
             suspects_bus: false,
-            has_probes: false,
+            has_volume_checks: false,
         }
     }
 
     /// How long continuous failure is tolerated.
     pub(crate) fn grace_period(&self) -> Duration {
-        if self.has_probes {
+        if self.has_volume_checks {
             return self.write_time_max.max(GLITCH_TIME_MAX);
         }
         self.write_time_max

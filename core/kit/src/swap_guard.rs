@@ -2,19 +2,19 @@
 //! Both disk adapters use this.
 //!
 //! Each block's header has the volume's ID, so an ordinary read *confirms* the volume. A swap either fails a
-//! request or needs an idle disk, so both end the confirmation. A write then waits until a *probe* has read
-//! the ID again, from one of the [`ANCHORS`]. There are two kinds of probe:
+//! request or needs an idle disk, so both end the confirmation. A write then waits until a *volume check* has read
+//! the ID again, from one of the [`ANCHORS`]. There are two kinds of check:
 //!
-//! - An *early* probe runs when core announces a write. The write's deadline (`write_time_max`) starts only
-//!   afterwards, so the probe takes none of that time.
-//! - A *late* probe precedes a write that was not announced, or whose confirmation has expired since. Safety
+//! - An *early* check runs when core announces a write. The write's deadline (`write_time_max`) starts only
+//!   afterwards, so the check takes none of that time.
+//! - A *late* check precedes a write that was not announced, or whose confirmation has expired since. Safety
 //!   rests on this kind alone, so the adapter decides on it while it holds the bus for the write. It runs within the
 //!   write's deadline, and overwrites the start of its data, which the adapter must save. So it reads only one
 //!   sector, unless the node verifies data.
 //!
-//! On a store node, early probes also hold core back during a *glitch*: a short time in which the disk fails
+//! On a store node, early checks also hold core back during a *glitch*: a short time in which the disk fails
 //! or returns wrong data. Core rereads an invalid block 16 times without a pause, and then takes it for
-//! corrupt. So some repeated reads are verified here, and after a bad one, nothing else is read until a probe
+//! corrupt. So some repeated reads are verified here, and after a bad one, nothing else is read until a check
 //! has returned an intact block. See [`DataCheck`].
 //!
 //! A worn-out card may confirm writes and drop them, so a store node also reads a write back now and then.
@@ -68,21 +68,21 @@ enum DataCheck {
 pub(crate) struct SwapGuard {
     /// The mounted volume. `None` turns the guard off.
     volume: Option<VolumeId>,
-    /// The time limit of an early probe.
+    /// The time limit of an early check.
     write_time_max: Duration,
-    /// Early probes hold core's requests back for this long. A `Duration` would not fit the C kit's memory.
+    /// Early checks hold core's requests back for this long. A `Duration` would not fit the C kit's memory.
     retry_time_us: u32,
 
-    /// A write that begins before this time needs no probe. Zero after a request that has failed to confirm.
+    /// A write that begins before this time needs no check. Zero after a request that has failed to confirm.
     confirmed_until: Instant,
-    /// The last request was an early probe, and has confirmed the volume. Its write may follow.
+    /// The last request was an early check, and has confirmed the volume. Its write may follow.
     pub(crate) is_write_cleared: bool,
 
-    /// The time of the first miss or early probe since the last confirmation, or `NEVER`.
+    /// The time of the first miss or early check since the last confirmation, or `NEVER`.
     glitch_since: Instant,
-    /// Paces the early probes since the last confirmation.
+    /// Paces the early checks since the last confirmation.
     retry: Retry,
-    /// The index of the next probe's anchor. It stays at one that works.
+    /// The index of the next check's anchor. It stays at one that works.
     anchor: u8,
     /// The anchors that were read since the last confirmation, and have not confirmed the volume.
     misses: u8,
@@ -132,9 +132,9 @@ impl SwapGuard {
         self.volume.is_some()
     }
 
-    /// Makes early probes wait out glitches of up to this time, and starts to verify data.
+    /// Makes early checks wait out glitches of up to this time, and starts to verify data.
     pub(crate) fn set_retry_time(&mut self, time_max: Duration, failures: &mut FailureTracker) {
-        failures.has_probes = true;
+        failures.has_volume_checks = true;
         self.retry_time_us = time_max.min(GLITCH_TIME_MAX).0 as u32;
         if self.data_check == DataCheck::Off {
             self.data_check = DataCheck::Sampled;
@@ -146,10 +146,10 @@ impl SwapGuard {
         cfg!(feature = "kv") && !matches!(self.data_check, DataCheck::Off)
     }
 
-    /// The early probe for a write that core is about to authorize, or after a failed request. `None` if none
+    /// The early check for a write that core is about to authorize, or after a failed request. `None` if none
     /// is needed, or if they have failed for so long that core must learn of it.
-    pub(crate) fn early_probe(&mut self, now: Instant) -> Option<PendingRequest> {
-        // A slow event loop must not repeat a successful probe forever.
+    pub(crate) fn early_volume_check(&mut self, now: Instant) -> Option<PendingRequest> {
+        // A slow event loop must not repeat a successful check forever.
         if take(&mut self.is_write_cleared) {
             return None;
         }
@@ -157,31 +157,31 @@ impl SwapGuard {
             return None;
         }
 
-        // Successive probes are paced like the retries of a failed read, and end with the retry time.
+        // Successive checks are paced like the retries of a failed read, and end with the retry time.
         let time_left = Duration(self.retry_time_us.into()) - self.glitch_time(now);
         let pause = self
             .retry
             .pause_after(DiskError::Failed, Effect::Harmless, time_left);
         let start = now + pause.ok()?;
 
-        let mut probe = PendingRequest::read_of(self.anchor(), start + self.write_time_max);
-        probe.not_before = start;
-        probe.is_early_probe = true;
-        Some(probe)
+        let mut volume_check = PendingRequest::read_of(self.anchor(), start + self.write_time_max);
+        volume_check.not_before = start;
+        volume_check.is_early_volume_check = true;
+        Some(volume_check)
     }
 
-    /// The early probe that must follow a request, because reads may be returning wrong data.
-    pub(crate) fn data_probe(&mut self, now: Instant) -> Option<PendingRequest> {
+    /// The early check that must follow a request, because reads may be returning wrong data.
+    pub(crate) fn data_volume_check(&mut self, now: Instant) -> Option<PendingRequest> {
         if cfg!(feature = "kv") && self.data_check == DataCheck::Suspect {
-            self.early_probe(now)
+            self.early_volume_check(now)
         } else {
             None
         }
     }
 
-    /// The late probe that must confirm the volume before the write `request` may begin, within the same deadline.
+    /// The late check that must confirm the volume before the write `request` may begin, within the same deadline.
     /// It reads `block`, or else an anchor.
-    pub(crate) fn probe_before(
+    pub(crate) fn volume_check_before(
         &self,
         now: impl Fn() -> Instant,
         request: &PendingRequest,
@@ -192,12 +192,12 @@ impl SwapGuard {
             return None;
         }
 
-        let mut probe = PendingRequest::read_of(block.unwrap_or(self.anchor()), request.deadline);
+        let mut volume_check = PendingRequest::read_of(block.unwrap_or(self.anchor()), request.deadline);
         // The ID is in the first sector, but the checksum covers the whole block.
         if !self.verifies_data() {
-            probe.shorten_to(sector_bytes);
+            volume_check.shorten_to(sector_bytes);
         }
-        Some(probe)
+        Some(volume_check)
     }
 
     const fn anchor(&self) -> BlockNo {
@@ -217,9 +217,9 @@ impl SwapGuard {
             return None;
         }
 
-        let mut probe = PendingRequest::read_of(BlockNo(request.first_block), request.deadline);
-        probe.shorten_to(sector_bytes);
-        Some(probe)
+        let mut volume_check = PendingRequest::read_of(BlockNo(request.first_block), request.deadline);
+        volume_check.shorten_to(sector_bytes);
+        Some(volume_check)
     }
 
     /// Takes the result of a read-back. After a write that was not found, the next one is read back too.
@@ -252,7 +252,7 @@ impl SwapGuard {
         now.since(self.glitch_since)
     }
 
-    /// Records the result of a read or a probe. Returns whether it confirms the volume.
+    /// Records the result of a read or a check. Returns whether it confirms the volume.
     pub(crate) fn record_read(
         &mut self,
         now: impl Fn() -> Instant,
@@ -263,7 +263,7 @@ impl SwapGuard {
 
         let is_confirmed = result
             .is_ok_and(|bytes| self.seems_intact(request.first_block, bytes) && names_volume(bytes, &volume));
-        self.is_write_cleared = is_confirmed && request.is_early_probe;
+        self.is_write_cleared = is_confirmed && request.is_early_volume_check;
         if is_confirmed {
             self.confirm(now());
         } else {
@@ -290,7 +290,7 @@ impl SwapGuard {
         self.confirmed_until = Instant(0);
     }
 
-    /// Lets writes pass without a probe, and ends any glitch.
+    /// Lets writes pass without a check, and ends any glitch.
     fn confirm(&mut self, now: Instant) {
         self.confirmed_until = now + IDLE_TIME_MAX;
         self.glitch_since = Instant::NEVER;
@@ -299,7 +299,7 @@ impl SwapGuard {
         self.is_swapped = false;
     }
 
-    /// The anchor with this index has not confirmed the volume. It may be a bad block, so the next probe
+    /// The anchor with this index has not confirmed the volume. It may be a bad block, so the next check
     /// reads another one. A failed request is no miss, because it shows nothing of the disk's content.
     fn record_bad_anchor(&mut self, now: Instant, anchor: usize, was_read: bool) {
         self.anchor = ((anchor + 1) % ANCHORS.len()) as u8;

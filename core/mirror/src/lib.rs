@@ -16,7 +16,7 @@
 //! | `shadow` | a local copy of the election blocks, for use without the witness |
 //! | `replica` | the local disk, with its write-intent bitmap and undo file |
 //! | `export` | saving the writes that a promotion or corruption has lost |
-//! | `witness`, `link` | probing and claiming the witness; the connection to the peer |
+//! | `witness`, `link` | checking and claiming the witness; the connection to the peer |
 //! | [`blocks`], `message`, `tunnel` | disk formats, wire format and encryption |
 //! | `regions`, `version` | the bitmap's granularity; which of two blocks is newer |
 //! | `io` | settings, and requests to the platform |

@@ -303,7 +303,7 @@ impl Node {
         if header.standing == Standing::Alone {
             // C19: the other replica may have been promoted while this host was down.
             let is_confirmed = self.replica.is_confirmed || !self.io.rules().hold(Rule::ConfirmStart);
-            return (!is_confirmed || !self.witness.was_probed(now)).then_some(Obstacle::Unconfirmed);
+            return (!is_confirmed || !self.witness.was_checked(now)).then_some(Obstacle::Unconfirmed);
         }
 
         // The replica is paired, so it must first exclude its peer: by consent (C5), or else by a claim (C4).

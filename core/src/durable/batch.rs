@@ -10,7 +10,7 @@ use super::fenced::{Entry, RELEASED};
 use super::image::{Image, SessionHead, View};
 use super::slots::{Slot, SlotState};
 use super::storage::Origin;
-use super::wire::PROBE;
+use super::wire::ID_QUERY;
 use super::{Application, Buffer, Error, FenceStage, FencedClient, Label, Problem, Request, Spec};
 use crate::format::ids::Rid;
 use crate::platform::time::{Duration, Instant};
@@ -194,7 +194,7 @@ impl Batch<'_> {
                 if last.head.sequence > slot.sequence
                     || (last.head.sequence == slot.sequence && is_confirmation) =>
             {
-                slot.sequence = PROBE.into();
+                slot.sequence = ID_QUERY.into();
                 slot.set(SlotState::COMMITTING, 0, &[]);
             }
             // A resent request gets its saved response, and is not applied again.

@@ -7,7 +7,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::error::decode_result;
 use super::fenced::Entry;
-use super::wire::{self, MARKER, PROBE, RequestHead, ResponseHead, TABLE_MARKER};
+use super::wire::{self, ID_QUERY, MARKER, RequestHead, ResponseHead, TABLE_MARKER};
 use super::{Error, MESSAGE_BYTES_MAX, Problem, Spec};
 use crate::format::ids::{BootId, HostId, Rid};
 use crate::platform::time::Duration;
@@ -157,11 +157,11 @@ impl Client {
 
     /// The sequence number of the frame that is due, or whose response is.
     ///
-    /// The first frame is a *probe*: it asks whether an earlier node has left a result under this ID.
+    /// The first frame is an *ID query*: it asks whether an earlier node has left a result under this ID.
     fn current_sequence(&self) -> u64 {
-        // A request to the table needs no probe, and must not wait for one: its arrival can avert a fence.
+        // A request to the table needs no ID query, and must not wait for one: its arrival can avert a fence.
         if self.saved_result == SavedResult::Unknown && self.marker == MARKER {
-            PROBE
+            ID_QUERY
         } else {
             self.sequence
         }
@@ -189,19 +189,19 @@ impl Caller for Client {
 
         self.state = CallState::Sent;
         let sequence = self.current_sequence();
-        let is_probe = sequence == PROBE;
-        if !is_probe {
+        let is_id_query = sequence == ID_QUERY;
+        if !is_id_query {
             self.saved_result = SavedResult::Own;
         }
 
         let head = RequestHead {
             marker: self.marker,
-            // A probe claims a session, so a leader that has none for this ID responds with `Evicted`.
-            has_session: (self.has_session || is_probe).into(),
+            // An ID query claims a session, so a leader that has none for this ID responds with `Evicted`.
+            has_session: (self.has_session || is_id_query).into(),
             sequence: sequence.into(),
             label: self.spec.label,
         };
-        let body: &[u8] = if is_probe { &[] } else { &self.message };
+        let body: &[u8] = if is_id_query { &[] } else { &self.message };
         Some(wire::join(frame, head.as_bytes(), body))
     }
 
@@ -213,9 +213,9 @@ impl Caller for Client {
 
         let result = decode_result(head.result.get()).ok_or(BadFrame)?;
         let sequence = head.sequence.get();
-        // A probe precedes the first request, and asks whether the leader has a session under this node's
+        // An ID query precedes the first request, and asks whether the leader has a session under this node's
         // ID. If it has, that is an earlier node's.
-        if sequence == PROBE && result.is_ok() {
+        if sequence == ID_QUERY && result.is_ok() {
             self.saved_result = SavedResult::Inherited;
         }
         if self.state != CallState::Sent || sequence != self.current_sequence() || self.has_reused_rid() {
@@ -224,7 +224,7 @@ impl Caller for Client {
 
         match result {
             // The leader has no such session, so the request itself can be sent.
-            Err(Error::Evicted) if sequence == PROBE => {
+            Err(Error::Evicted) if sequence == ID_QUERY => {
                 self.saved_result = SavedResult::Own;
                 self.state = CallState::Unsent;
             }

@@ -22,7 +22,7 @@ enum Step {
         copy: usize,
     },
     /// Reads the first image block of a copy.
-    Probe {
+    IdQuery {
         copy: usize,
     },
     Load {
@@ -123,7 +123,7 @@ impl Storage {
     pub(super) const fn transfer(&self) -> Option<Transfer> {
         let (action, first) = match self.step {
             Step::ReadLabel { copy } => (Action::Read, LABELS[copy]),
-            Step::Probe { copy } => (Action::Read, position(copy, 1)),
+            Step::IdQuery { copy } => (Action::Read, position(copy, 1)),
             Step::Load { index } => (Action::Read, position(self.source, index)),
             Step::Scan(at) => (Action::Read, at),
             Step::Write { copy, index } => (Action::WriteDurably, position(copy, index)),
@@ -260,14 +260,14 @@ impl Storage {
                 self.step = if copy + 1 < LABELS.len() {
                     Step::ReadLabel { copy: copy + 1 }
                 } else {
-                    Step::Probe { copy: 0 }
+                    Step::IdQuery { copy: 0 }
                 };
             }
-            (Step::Probe { copy }, _) => {
+            (Step::IdQuery { copy }, _) => {
                 self.candidates[copy] = intact.map(|(_, commit, _)| commit);
                 self.is_newer[copy] = labels.is_some_and(|(own, found)| own.precedes(&found));
                 match copy {
-                    0 => self.step = Step::Probe { copy: 1 },
+                    0 => self.step = Step::IdQuery { copy: 1 },
                     _ => self.load_newest(image)?,
                 }
             }

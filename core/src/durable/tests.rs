@@ -191,7 +191,7 @@ impl Rig {
     }
 }
 
-/// Writes a first request, as a client that does not probe sends it, and returns its length.
+/// Writes a first request, as a client without the ID query sends it, and returns its length.
 fn first_request(frame: &mut FrameBuffer, body: &[u8]) -> usize {
     let head = wire::RequestHead {
         marker: wire::MARKER,

@@ -13,9 +13,9 @@ pub(super) const MARKER: [u8; 2] = [0xff, 1];
 /// Begins a request to the table of fenced clients. Its body is an entry, and its response has [`MARKER`].
 pub(super) const TABLE_MARKER: [u8; 2] = [0xff, 2];
 
-/// The sequence number of a probe, which asks whether the client's ID has a saved result. No request has it. A probe
+/// The sequence number of an ID query, which asks whether the client's ID has a saved result. No request has it. An ID query
 /// claims a session, so that no leader applies it. The response is `Evicted` for an unused ID, and success otherwise.
-pub(super) const PROBE: u64 = 0;
+pub(super) const ID_QUERY: u64 = 0;
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]

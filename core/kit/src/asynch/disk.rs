@@ -3,7 +3,7 @@
 //! The event loop queues one request in `AsyncDisk`, and the `serve` future executes it. A timeout is
 //! reported to core on time, but does not cancel the driver call.
 //!
-//! A *probe* is a read by which `SwapGuard` confirms that a removable disk still holds the mounted volume.
+//! A *volume check* is a read by which `SwapGuard` confirms that a removable disk still holds the mounted volume.
 //! It reads an *anchor*, which is one of a few blocks that every volume has.
 
 use core::convert::Infallible;
@@ -17,8 +17,8 @@ use crate::sectors::{self, DiskOp, FailureTracker, PendingRequest, sector_shift}
 use crate::swap_guard::SwapGuard;
 use crate::{Clock, Disk, Error};
 
-/// How much of a write's data the future can hold during a late probe. Firmware without voting mounts saves the RAM
-/// for a block. With 4096-byte sectors and no spare block in its buffer, a write that needs that probe fails.
+/// How much of a write's data the future can hold during a late check. Firmware without voting mounts saves the RAM
+/// for a block. With 4096-byte sectors and no spare block in its buffer, a write that needs that check fails.
 const SAVED_BYTES_MAX: usize = if cfg!(feature = "voter") {
     BLOCK_BYTES
 } else {
@@ -188,7 +188,7 @@ impl<'a, D: AsyncDriver> AsyncDisk<'a, D> {
         matches!(self.state, RequestState::Abandoned(request) if clock.now() >= request.deadline + self.failures.grace_period())
     }
 
-    /// Whether a probe has just confirmed the volume for a write.
+    /// Whether a check has just confirmed the volume for a write.
     pub(super) const fn is_write_cleared(&self) -> bool {
         if let RequestState::Completed(..) = self.state {
             return self.guard.is_write_cleared;
@@ -274,9 +274,9 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
 
     fn check_medium(&mut self, now: Instant) {
         if let RequestState::Idle = self.state
-            && let Some(probe) = self.guard.early_probe(now)
+            && let Some(volume_check) = self.guard.early_volume_check(now)
         {
-            self.state = RequestState::waiting(probe, now);
+            self.state = RequestState::waiting(volume_check, now);
         }
     }
 
@@ -318,9 +318,9 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
         }
 
         if let RequestState::Idle = self.state
-            && let Some(probe) = self.guard.data_probe(now)
+            && let Some(volume_check) = self.guard.data_volume_check(now)
         {
-            self.state = RequestState::waiting(probe, now);
+            self.state = RequestState::waiting(volume_check, now);
         }
     }
 
@@ -415,12 +415,15 @@ impl<C: Clock, D: AsyncDriver, B, N> Attempt<'_, '_, '_, C, D, B, N> {
 
         let shared = self.shared;
         let sector_bytes = self.driver.sector_bytes();
-        if let Some(probe) = shared.with(|kit| {
+        if let Some(volume_check) = shared.with(|kit| {
             kit.disk
                 .guard
                 .read_back(|| kit.clock.now(), request, sector_bytes)
         }) {
-            let found = self.probe(&probe, request.bytes()).await.map(|(found, _)| found);
+            let found = self
+                .volume_check(&volume_check, request.bytes())
+                .await
+                .map(|(found, _)| found);
             shared.with(|kit| kit.disk.guard.record_read_back(kit.clock.now(), found));
         }
         Ok(())
@@ -435,17 +438,17 @@ impl<C: Clock, D: AsyncDriver, B, N> Attempt<'_, '_, '_, C, D, B, N> {
         let shared = self.shared;
         let sector_bytes = self.driver.sector_bytes();
         let stop = request.rewrite.stop_to_check(request.first_block, self.buffer);
-        if let Some(probe) = shared.with(|kit| {
+        if let Some(volume_check) = shared.with(|kit| {
             kit.disk
                 .guard
-                .probe_before(|| kit.clock.now(), request, stop, sector_bytes)
+                .volume_check_before(|| kit.clock.now(), request, stop, sector_bytes)
         }) {
-            let found = match self.probe(&probe, request.bytes()).await {
+            let found = match self.volume_check(&volume_check, request.bytes()).await {
                 Ok((found, true)) => Some(found),
                 _ => None,
             };
             self.time_left(request)?;
-            if !request.rewrite.after_probe(found, stop.is_some())? {
+            if !request.rewrite.after_volume_check(found, stop.is_some())? {
                 return Ok(());
             }
         }
@@ -467,21 +470,27 @@ impl<C: Clock, D: AsyncDriver, B, N> Attempt<'_, '_, '_, C, D, B, N> {
 
     /// Reads while the buffer begins with a write's data of this length. Returns what it has found, and whether that
     /// confirms the volume.
-    async fn probe(&mut self, probe: &PendingRequest, length: usize) -> Result<(Found, bool), DiskError> {
-        // The probe overwrites the start of the data. Save it in the unused part of the buffer if it fits there, and
+    async fn volume_check(
+        &mut self,
+        volume_check: &PendingRequest,
+        length: usize,
+    ) -> Result<(Found, bool), DiskError> {
+        // The check overwrites the start of the data. Save it in the unused part of the buffer if it fits there, and
         // otherwise in this future.
         let (data, spare) = self
             .buffer
             .split_at_mut_checked(length)
             .ok_or(DiskError::Failed)?;
         let mut own = [0; SAVED_BYTES_MAX];
-        let saved = spare.get_mut(..probe.bytes()).or(own.get_mut(..probe.bytes()));
-        let (Some(bytes), Some(saved)) = (data.get_mut(..probe.bytes()), saved) else {
+        let saved = spare
+            .get_mut(..volume_check.bytes())
+            .or(own.get_mut(..volume_check.bytes()));
+        let (Some(bytes), Some(saved)) = (data.get_mut(..volume_check.bytes()), saved) else {
             return Err(DiskError::Failed);
         };
 
         saved.copy_from_slice(bytes);
-        let is_confirmed = read(self.shared, self.driver, probe, bytes).await;
+        let is_confirmed = read(self.shared, self.driver, volume_check, bytes).await;
         let found = Found::compare(saved, bytes);
         bytes.copy_from_slice(saved);
         Ok((found, is_confirmed?))

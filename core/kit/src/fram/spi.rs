@@ -2,7 +2,7 @@
 //!
 //! One flipped bit turns a read into a write, and a read of either the status or the data into a write of the
 //! status. The chip ignores those while its write latch is clear. So the latch is set only for a write, and for
-//! a *probe*, whose status read sends the register's own value.
+//! a *presence check*, whose status read sends the register's own value.
 
 use embedded_hal::spi::Operation::{Read, TransferInPlace, Write};
 use embedded_hal::spi::SpiDevice;
@@ -86,7 +86,7 @@ fn check_latch(status: u8, expected: u8) -> Result<u8, DiskError> {
 
 /// Whether a missing chip could have returned these bytes. The `holds!` rule is false only in tests that
 /// disable it.
-fn needs_probe(bytes: &[u8]) -> bool {
+fn needs_presence_check(bytes: &[u8]) -> bool {
     bytes.iter().all(|&byte| matches!(byte, 0 | 0xff)) || !holds!(HarmlessStatusRead)
 }
 
@@ -120,15 +120,15 @@ impl<S: SpiDevice> SharedMemory for SpiFram<S> {
         device
             .transaction(&mut [Write(command.as_bytes()), Read(bytes)])
             .map_err(transfer_failed)?;
-        if !needs_probe(bytes) {
+        if !needs_presence_check(bytes) {
             return Ok(());
         }
 
         // Prove that a chip is present: its latch must now read as set, after it read as clear above.
         device.write(&[WRITE_ENABLE]).map_err(transfer_failed)?;
-        let probed = read_status(device, protection | WRITE_LATCH);
+        let presence_checkd = read_status(device, protection | WRITE_LATCH);
         device.write(&[WRITE_DISABLE]).map_err(transfer_failed)?;
-        probed.map(drop)
+        presence_checkd.map(drop)
     }
 
     fn write(&mut self, offset: u32, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {
@@ -184,14 +184,14 @@ impl<S: embedded_hal_async::spi::SpiDevice> crate::shared_memory::AsyncSharedMem
             .transaction(&mut [Write(command.as_bytes()), Read(bytes)])
             .await
             .map_err(transfer_failed)?;
-        if !needs_probe(bytes) {
+        if !needs_presence_check(bytes) {
             return Ok(());
         }
 
         device.write(&[WRITE_ENABLE]).await.map_err(transfer_failed)?;
-        let probed = read_status_async(device, protection | WRITE_LATCH).await;
+        let presence_checkd = read_status_async(device, protection | WRITE_LATCH).await;
         device.write(&[WRITE_DISABLE]).await.map_err(transfer_failed)?;
-        probed.map(drop)
+        presence_checkd.map(drop)
     }
 
     async fn write(&mut self, offset: u32, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {

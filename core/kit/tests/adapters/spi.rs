@@ -78,13 +78,13 @@ fn no_flipped_bit_changes_the_protection_or_makes_a_read_write() {
         |fram| block_on(AsyncSharedMemory::write(fram, 0x0c8c, &[0xff; 4], LIMIT)),
     ];
     for (calls, may_write) in [(reads, false), (writes, true)] {
-        // A blank chip is probed with the latch set.
+        // A blank chip is presence checkd with the latch set.
         for (fill, protection) in [(0, 0), (0, 0x84), (7, 0), (7, 0x84)] {
             for (call, bit) in (0..256).flat_map(|bit| calls.map(|call| (call, bit))) {
                 let mut chip = Chip::new(vec![fill; 4096]);
                 (chip.protection, chip.flips_after) = (protection, Some(bit));
                 _ = call(&mut SpiFram::new(&mut chip, 4096));
-                // The probe sends the register's own value, so a flip in that value alone does nothing.
+                // The presence check sends the register's own value, so a flip in that value alone does nothing.
                 assert_eq!(chip.protection, protection, "bit {bit}");
                 assert!(may_write || chip.memory == [fill; 4096], "bit {bit}");
                 assert!(bit < 255 || chip.flips_after.is_some(), "the call has more bits");

@@ -17,7 +17,7 @@ pub(crate) fn swap(medium: &RamDisk) -> Vec<u8> {
     foreign
 }
 
-/// Sector sizes and buffer sizes in blocks, for each place where a late probe saves the write's data.
+/// Sector sizes and buffer sizes in blocks, for each place where a late check saves the write's data.
 const DISKS: [(u32, usize); 3] = [(512, 1), (4_096, 1), (4_096, 2)];
 
 fn formatted(sector_bytes: u32) -> RamDisk {

@@ -28,7 +28,7 @@ const RESIGN_TIME_MAX: Duration = Duration::from_secs(2);
 enum LateWrites {
     None,
     Possible,
-    /// The next probe decides.
+    /// The next check decides.
     Unknown,
 }
 

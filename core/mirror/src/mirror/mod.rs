@@ -32,7 +32,7 @@ use crate::report::{Refusal, ReplicaTrouble, Report, Stall};
 use crate::rules::{Occasion, Rank, Rule, Standing};
 use crate::shadow::Shadow;
 use crate::stall::ResyncFailures;
-use crate::witness::{Activity, ProbeInput, Witness};
+use crate::witness::{Activity, CheckInput, Witness};
 
 /// The longest time between two polls. No timeout in the mirror needs a finer resolution.
 const TICK: Duration = Duration::from_millis(50);
@@ -564,7 +564,7 @@ impl Mirror {
         witness.poll(
             now,
             io,
-            ProbeInput {
+            CheckInput {
                 header,
                 highest_rank,
                 peer_record,

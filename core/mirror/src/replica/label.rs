@@ -24,7 +24,7 @@ use crate::report::ReplicaTrouble;
 use crate::rules::{Head, Occasion, Rule, Standing};
 
 /// Periodic reads of the label detect a wiped replica.
-const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An unchanged label is rewritten this often.
 const REWRITE_INTERVAL: Duration = Duration::from_secs(10);
@@ -41,7 +41,7 @@ fn blocks_read() -> [BlockNo; BLOCKS_READ_MAX] {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Step {
     /// A periodic check, outside any update.
-    Probe,
+    Periodic,
     /// The first step of an update. The others follow in this order, each after the previous has completed.
     /// Without the flush, a power failure could keep the new label, but lose the data that it describes.
     Flush,
@@ -83,9 +83,9 @@ pub(super) struct Labels {
     pub(super) next: Option<NextLabel>,
     /// No update begins during a scan, whose result decides the next label.
     pub(super) scan: Option<Scan>,
-    /// The step in progress: a probe, or a part of the update to `next`.
+    /// The step in progress: a periodic check, or a part of the update to `next`.
     step: Option<(Step, LabelIo)>,
-    probed_at: Option<Instant>,
+    checked_at: Option<Instant>,
     /// When this process last wrote the label.
     written_at: Option<Instant>,
 }
@@ -343,7 +343,7 @@ impl Replica {
             next: None,
             scan: Some(Scan::default()),
             step: None,
-            probed_at: None,
+            checked_at: None,
             written_at: None,
         }));
     }
@@ -362,12 +362,12 @@ impl Replica {
         }
     }
 
-    /// The first step of a pending update, or else a probe.
+    /// The first step of a pending update, or else a periodic check.
     fn due_step(&self, now: Instant, io: &Io) -> Option<Step> {
         let labels = self.labels()?;
         let Some(next) = &labels.next else {
-            let is_probe_due = labels.probed_at.is_none_or(|at| now.since(at) >= PROBE_INTERVAL);
-            return is_probe_due.then_some(Step::Probe);
+            let is_check_due = labels.checked_at.is_none_or(|at| now.since(at) >= CHECK_INTERVAL);
+            return is_check_due.then_some(Step::Periodic);
         };
 
         // A role begins only when the writes of the previous one have ended (C1).
@@ -415,7 +415,7 @@ impl Replica {
 
         let transfers = &mut self.transfers;
         let begun = match (step, &mut labels.next) {
-            (Step::Probe | Step::Check, _) => LabelIo::read(now, io, transfers, &LABELS),
+            (Step::Periodic | Step::Check, _) => LabelIo::read(now, io, transfers, &LABELS),
             (Step::Flush, _) => {
                 transfers.track(now, io.flush(Device::Copy), IoPurpose::LabelStep);
                 LabelIo::awaiting(1)
@@ -442,12 +442,14 @@ impl Replica {
     /// Acts on a completed step, and begins the next one of its update.
     fn end_step(&mut self, now: Instant, io: &mut Io, step: Step, transfers: &LabelIo) {
         // A new label would hide that the replica was wiped or replaced.
-        if matches!(step, Step::Probe | Step::Check) && transfers.usable_label(&io.settings) != self.label() {
+        if matches!(step, Step::Periodic | Step::Check)
+            && transfers.usable_label(&io.settings) != self.label()
+        {
             return self.fail(io, ReplicaTrouble::Foreign);
         }
 
         match step {
-            Step::Probe => self.end_probe(now, io),
+            Step::Periodic => self.end_periodic_check(now, io),
             Step::Flush => self.begin_step(now, io, self.step_after_flush()),
             Step::PrepareUndo => self.end_undo_preparation(now, io),
             Step::Check => self.begin_writing(now, io),
@@ -456,9 +458,9 @@ impl Replica {
         }
     }
 
-    fn end_probe(&mut self, now: Instant, io: &mut Io) {
+    fn end_periodic_check(&mut self, now: Instant, io: &mut Io) {
         let Some(labels) = self.labels_mut() else { return };
-        labels.probed_at = Some(now);
+        labels.checked_at = Some(now);
 
         let is_rewrite_due = labels
             .written_at
@@ -509,7 +511,7 @@ impl Replica {
         let after = next.label.head;
         labels.stored = next.label;
         labels.histories = next.histories;
-        labels.probed_at = Some(now);
+        labels.checked_at = Some(now);
         labels.written_at = Some(now);
 
         // The replica has accepted an invitation. The resync overwrites its log, so the known end of that log no

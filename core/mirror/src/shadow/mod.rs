@@ -90,7 +90,7 @@ pub(crate) struct Shadow {
     pub(crate) sharing: Sharing,
     /// The peer's blocks that `sharing` has kept out so far.
     withheld: BTreeMap<u64, Vec<u8>>,
-    /// The last successor on the witness for which a probe was started.
+    /// The last successor on the witness for which a check was started.
     checked_successor: Option<Ballot>,
 }
 
@@ -205,14 +205,14 @@ impl Shadow {
 
     /// Takes a block that differs on the witness, if `sharing` allows that.
     fn adopt_from_witness(&mut self, now: Instant, io: &Io, witness: &mut Witness, at: u64, block: &[u8]) {
-        if matches!(self.sharing, Sharing::Outbound | Sharing::Closed) || self.awaits_probe(witness) {
+        if matches!(self.sharing, Sharing::Outbound | Sharing::Closed) || self.awaits_check(witness) {
             return;
         }
         match self.compare_leader(io, at, block) {
             // The witness names an earlier leader, such as one that a promotion has replaced. Overwrite that,
             // or clients would follow it (C20).
             Some((_, Ordering::Less)) => _ = self.dirty_for_witness.insert(at),
-            // A new successor may come from a promotion, so probe the witness before accepting it (C20).
+            // A new successor may come from a promotion, so check the witness before accepting it (C20).
             Some((successor, Ordering::Greater)) if successor != self.checked_successor => {
                 self.checked_successor = successor;
                 self.witness_state.leave();
@@ -222,7 +222,7 @@ impl Shadow {
         }
     }
 
-    const fn awaits_probe(&self, witness: &Witness) -> bool {
+    const fn awaits_check(&self, witness: &Witness) -> bool {
         matches!(self.sharing, Sharing::Guarded) && witness.suspects_promotion()
     }
 
@@ -456,7 +456,7 @@ impl Shadow {
         let is_usable = witness.is_usable(now)
             && link.peer().is_none_or(|peer| peer.can_use_witness)
             && self.sharing != Sharing::Closed
-            && !self.awaits_probe(witness);
+            && !self.awaits_check(witness);
         if is_usable {
             let has_backlog = !self.dirty_for_witness.is_empty() || self.backlog_write.is_some();
             self.witness_state.resume(has_backlog, is_serving);
@@ -520,7 +520,7 @@ impl Shadow {
         }
 
         if self.backlog_write.is_none()
-            && !self.awaits_probe(witness)
+            && !self.awaits_check(witness)
             && let Some(blocks) = take_run(&mut self.dirty_for_witness)
         {
             let first = place(BlockNo(blocks.start));

@@ -1,6 +1,6 @@
 //! Monitors the witness, the shared device that breaks ties between the two hosts.
 //!
-//! `Mirror` runs a periodic *probe*. It reads the witness's label, both hosts' status records and
+//! `Mirror` runs a periodic *check*. It reads the witness's label, both hosts' status records and
 //! histories, and, while the replica is paired, the peer's claim slot. It then rewrites this host's histories
 //! and status record if needed, but never a claim slot. This shows whether the witness is healthy and really
 //! shared, and whether the peer has claimed the right to run standalone.
@@ -27,10 +27,10 @@ use crate::io::{Device, Io};
 use crate::report::WitnessTrouble;
 use crate::rules::{Head, Rank, Reading, Standing, WitnessId};
 
-const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// In-sync hosts are connected, and need the witness only after a failure.
-const IN_SYNC_PROBE_INTERVAL: Duration = Duration::from_secs(2);
+const IN_SYNC_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The election stops using a witness that takes longer than this, for at least `SLOW_COOLDOWN`.
 pub(crate) const SLOW_AFTER: Duration = Duration::from_millis(250);
@@ -40,9 +40,9 @@ const SLOW_COOLDOWN: Duration = Duration::from_secs(3);
 /// election blocks (its *shadow*) instead.
 const MEAN_LATENCY_MAX: Duration = Duration::from_millis(20);
 
-/// Even a replica that is confirmed to start (C19) waits up to this long for the first probe, which could
+/// Even a replica that is confirmed to start (C19) waits up to this long for the first check, which could
 /// show that it is out of date.
-const FIRST_PROBE_TIME: Duration = Duration::from_secs(1);
+const FIRST_CHECK_TIME: Duration = Duration::from_secs(1);
 
 /// Each process counts its stamps up from a random number. So a status record whose stamp is up to this
 /// much higher was written later by the same process.
@@ -51,7 +51,7 @@ const STAMPS_MAX: u64 = 1 << 32;
 /// The id of a witness, and the stamp of a status record on it.
 type RecordStamp = (WitnessId, u64);
 
-/// A probe's I/O, in order: the metadata, the peer's claim slot if the replica is paired, and then the writes
+/// A check's I/O, in order: the metadata, the peer's claim slot if the replica is paired, and then the writes
 /// that are due.
 #[derive(Clone, Copy, Debug)]
 enum Step {
@@ -62,24 +62,24 @@ enum Step {
 }
 
 #[derive(Debug)]
-struct Probe {
+struct Check {
     step: Step,
     transfer: IoId,
     since: Instant,
-    /// The status record that the peer reported having written before the probe began.
+    /// The status record that the peer reported having written before the check began.
     expected: Option<RecordStamp>,
     began_at: Instant,
 }
 
-/// What a probe does next.
+/// What a check does next.
 enum Next {
     Step(Step, IoId),
     Done(Result<WitnessId, WitnessTrouble>),
 }
 
-/// The host state that a probe depends on.
+/// The host state that a check depends on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct ProbeInput {
+pub(crate) struct CheckInput {
     pub(crate) header: Option<Head>,
     pub(crate) highest_rank: Rank,
     pub(crate) peer_record: Option<RecordStamp>,
@@ -90,7 +90,7 @@ pub(crate) struct ProbeInput {
     pub(crate) has_diverged: bool,
 }
 
-impl ProbeInput {
+impl CheckInput {
     fn open_branch(&self) -> Option<BranchId> {
         match self.activity {
             Activity::LeadingStandalone => self.tip,
@@ -102,13 +102,13 @@ impl ProbeInput {
 #[derive(Debug)]
 pub(crate) struct Witness {
     is_open: bool,
-    /// The result of the last probe.
+    /// The result of the last check.
     state: Result<WitnessId, WitnessTrouble>,
-    probe: Option<Probe>,
-    probe_at: Instant,
-    /// The input of the last probe. A change triggers the next one.
-    input: ProbeInput,
-    /// The replica's history when the last probe began.
+    check: Option<Check>,
+    check_at: Instant,
+    /// The input of the last check. A change triggers the next one.
+    input: CheckInput,
+    /// The replica's history when the last check began.
     history: Option<History>,
     pub(crate) view: WitnessView,
     /// The content of a [`Step::Histories`].
@@ -117,7 +117,7 @@ pub(crate) struct Witness {
     /// The local status record, and when it was written.
     written: Option<(StatusRecord, Instant)>,
     stamp: u64,
-    /// Whether the last probe has found the status record that the peer reported having written, which
+    /// Whether the last check has found the status record that the peer reported having written, which
     /// proves that both hosts use the same device (C8). `None` if the peer had reported none.
     pub(crate) is_shared: Option<bool>,
     pub(crate) inherited: InheritedProof,
@@ -127,9 +127,9 @@ pub(crate) struct Witness {
     slow_until: Instant,
     /// An exponential moving average.
     mean_latency: Duration,
-    /// The end of the wait for the first probe. Zero once a probe has finished.
-    probed_by: Instant,
-    /// When there were last signs of a promotion that `view` may not show. The next probe to start clears
+    /// The end of the wait for the first check. Zero once a check has finished.
+    checked_by: Instant,
+    /// When there were last signs of a promotion that `view` may not show. The next check to start clears
     /// this when it ends.
     suspected_at: Option<Instant>,
 }
@@ -139,9 +139,9 @@ impl Witness {
         Self {
             is_open: false,
             state: Err(WitnessTrouble::Fails),
-            probe: None,
-            probe_at: now,
-            input: ProbeInput::default(),
+            check: None,
+            check_at: now,
+            input: CheckInput::default(),
             history: None,
             view: WitnessView::default(),
             publishing: None,
@@ -153,7 +153,7 @@ impl Witness {
             peer_claimed_epoch: None,
             slow_until: now,
             mean_latency: Duration::ZERO,
-            probed_by: now + FIRST_PROBE_TIME,
+            checked_by: now + FIRST_CHECK_TIME,
             suspected_at: None,
         }
     }
@@ -161,14 +161,14 @@ impl Witness {
     pub(crate) fn set_open(&mut self, now: Instant, is_open: bool) {
         *self = Self {
             is_open,
-            probed_by: self.probed_by,
+            checked_by: self.checked_by,
             lease: self.lease,
             inherited: core::mem::take(&mut self.inherited),
             ..Self::new(now, self.stamp)
         };
     }
 
-    /// `None` unless the last probe has succeeded.
+    /// `None` unless the last check has succeeded.
     pub(crate) fn id(&self) -> Option<WitnessId> {
         self.state.ok()
     }
@@ -177,12 +177,12 @@ impl Witness {
         Some((self.id()?, self.written?.0.stamp))
     }
 
-    /// Whether the first probe has finished, or the wait for it has timed out.
-    pub(crate) fn was_probed(&self, now: Instant) -> bool {
-        now >= self.probed_by
+    /// Whether the first check has finished, or the wait for it has timed out.
+    pub(crate) fn was_checked(&self, now: Instant) -> bool {
+        now >= self.checked_by
     }
 
-    /// Probes at once, because there are signs of a promotion.
+    /// Checks at once, because there are signs of a promotion.
     pub(crate) const fn suspect_promotion(&mut self, now: Instant) {
         if self.is_open {
             self.suspected_at = Some(now);
@@ -195,9 +195,9 @@ impl Witness {
 
     pub(crate) fn fault(&self, now: Instant) -> Option<WitnessTrouble> {
         let hangs = self
-            .probe
+            .check
             .as_ref()
-            .is_some_and(|probe| now.since(probe.since) > SLOW_AFTER);
+            .is_some_and(|check| now.since(check.since) > SLOW_AFTER);
         let not_shared = (self.is_shared == Some(false)).then_some(WitnessTrouble::NotShared);
         let slow = (hangs || now < self.slow_until).then_some(WitnessTrouble::Slow);
         self.state.err().or(not_shared).or(slow)
@@ -216,20 +216,20 @@ impl Witness {
     /// A request of the election has failed, or takes too long.
     pub(crate) fn mark_slow(&mut self, now: Instant) {
         self.slow_until = now + SLOW_COOLDOWN;
-        self.probe_at = now;
+        self.check_at = now;
     }
 
-    pub(crate) fn poll(&mut self, now: Instant, io: &mut Io, input: ProbeInput, history: Option<&History>) {
+    pub(crate) fn poll(&mut self, now: Instant, io: &mut Io, input: CheckInput, history: Option<&History>) {
         let has_changed = self.state.is_ok() && input != self.input;
         if self.is_open
-            && self.probe.is_none()
-            && (now >= self.probe_at || has_changed || self.suspects_promotion())
+            && self.check.is_none()
+            && (now >= self.check_at || has_changed || self.suspects_promotion())
         {
             // One read covers the first label, both status records and both seats' histories.
             let count = seat_history_block(SeatNumber::Two).0 + 1 - LABELS[0].0;
             self.input = input;
             self.history = history.cloned();
-            self.probe = Some(Probe {
+            self.check = Some(Check {
                 step: Step::Metadata,
                 transfer: io.read(Device::Witness, LABELS[0], count as u32),
                 since: now,
@@ -240,22 +240,22 @@ impl Witness {
     }
 
     pub(crate) fn handle(&mut self, now: Instant, io: &mut Io, id: IoId, outcome: DiskOutcome<'_>) {
-        let Some(probe) = self.probe.take_if(|probe| probe.transfer == id) else {
+        let Some(check) = self.check.take_if(|check| check.transfer == id) else {
             return;
         };
 
-        self.record_latency(now.since(probe.since));
-        if now.since(probe.since) > SLOW_AFTER {
+        self.record_latency(now.since(check.since));
+        if now.since(check.since) > SLOW_AFTER {
             self.slow_until = now + SLOW_COOLDOWN;
         }
 
-        let next = match (probe.step, outcome) {
-            (Step::Metadata, DiskOutcome::Read(bytes)) => self.read_metadata(now, io, bytes, probe.expected),
+        let next = match (check.step, outcome) {
+            (Step::Metadata, DiskOutcome::Read(bytes)) => self.read_metadata(now, io, bytes, check.expected),
             (Step::Slot(witness, header), DiskOutcome::Read(bytes)) => {
                 self.check_peer_slot(now, io, bytes, witness, &header)
             }
             (Step::Histories(witness), DiskOutcome::Done) => {
-                self.histories_written(now, probe.since, io);
+                self.histories_written(now, check.since, io);
                 self.write_status_record(now, io, witness)
             }
             (Step::StatusRecord(witness, record), DiskOutcome::Done) => {
@@ -269,28 +269,28 @@ impl Witness {
         match next {
             Next::Step(step, transfer) => {
                 let since = now;
-                self.probe = Some(Probe {
+                self.check = Some(Check {
                     step,
                     transfer,
                     since,
-                    ..probe
+                    ..check
                 });
             }
             Next::Done(state) => {
-                // A probe that began before the suspicion may have read the witness before the promotion wrote
+                // A check that began before the suspicion may have read the witness before the promotion wrote
                 // to it.
-                self.suspected_at.take_if(|at| *at <= probe.began_at);
+                self.suspected_at.take_if(|at| *at <= check.began_at);
                 if state.is_err() {
                     self.written = None;
                 }
 
                 let interval = match state {
-                    Ok(_) if self.input.is_in_sync && self.is_usable(now) => IN_SYNC_PROBE_INTERVAL,
-                    _ => PROBE_INTERVAL,
+                    Ok(_) if self.input.is_in_sync && self.is_usable(now) => IN_SYNC_CHECK_INTERVAL,
+                    _ => CHECK_INTERVAL,
                 };
                 self.state = state;
-                self.probe_at = now + interval;
-                self.probed_by = Instant(0);
+                self.check_at = now + interval;
+                self.checked_by = Instant(0);
             }
         }
     }
@@ -315,7 +315,7 @@ impl Witness {
         self.is_shared = expected.map(|(id, stamp)| {
             id == witness && theirs.is_some_and(|record| record.stamp.wrapping_sub(stamp) < STAMPS_MAX)
         });
-        self.inherited.note_probe(self.is_shared);
+        self.inherited.note_check(self.is_shared);
         if self.state != Ok(witness) {
             self.peer_claimed_epoch = None;
         }

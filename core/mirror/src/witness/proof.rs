@@ -14,7 +14,7 @@ pub(crate) struct InheritedProof {
     witness: Option<WitnessId>,
     /// The leader's pairing and its invitation. After an interrupted resync, its header has one of them.
     pairs: [Option<PairId>; 2],
-    /// The last conclusive probe has shown that the hosts use different devices.
+    /// The last conclusive check has shown that the hosts use different devices.
     is_refuted: bool,
 }
 
@@ -40,7 +40,7 @@ impl InheritedProof {
         self.pairs = [leader.pair, next.pair];
     }
 
-    pub(super) fn note_probe(&mut self, is_shared: Option<bool>) {
+    pub(super) fn note_check(&mut self, is_shared: Option<bool>) {
         self.is_refuted = is_shared.map_or(self.is_refuted, |is_shared| !is_shared);
         if self.is_refuted {
             self.witness = None;

@@ -1,4 +1,4 @@
-//! The writes of a probe of the witness: this host's [histories](crate::history), and then its status
+//! The writes of a check of the witness: this host's [histories](crate::history), and then its status
 //! record.
 //!
 //! The status record declares the histories valid. If it came first, a crash between the two could revive
@@ -71,7 +71,7 @@ impl Witness {
         }
 
         // A promotion may have rewritten this seat's status record, as *proof* that it abandoned the
-        // published history (C18). A newer history beside that record would look abandoned too. So this probe
+        // published history (C18). A newer history beside that record would look abandoned too. So this check
         // replaces only the record, and a later one writes the histories.
         let has_proof = rank::has_proof(&self.view, seat);
         let histories = match self.due_histories(seat) {
@@ -98,7 +98,7 @@ impl Witness {
         )
     }
 
-    /// A replica that could serve without its peer writes in each probe, for `promote` and `status` to see.
+    /// A replica that could serve without its peer writes in each check, for `promote` and `status` to see.
     fn due_histories(&self, seat: SeatNumber) -> Option<SeatHistories> {
         let found = self.view.of(seat);
         let mut next = found.cloned().unwrap_or_default();
@@ -122,7 +122,7 @@ impl Witness {
     /// promotion may have watched during the gap.
     pub(super) fn histories_written(&mut self, now: Instant, since: Instant, io: &Io) {
         let seat = io.settings.seat;
-        // The probe took this position before it read the witness. If that read showed no history that covers
+        // The check took this position before it read the witness. If that read showed no history that covers
         // this one, the records up to the position were logged before any promotion was published.
         if let Some((lease, own)) = self.lease.as_mut().zip(self.history.as_ref())
             && lease.branch == own.tip

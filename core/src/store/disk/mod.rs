@@ -15,9 +15,10 @@
 //! - `leadership_check`: detecting a successor.
 //! - `seat`, `seat_steps`: the extra blocks and steps of a store without a fence.
 //! - `reader`: metadata reads with retries.
-//! - `scrub`, `probe`, `reset`, `growth`: background scrub, verification, factory reset and online growth.
+//! - `scrub`, `block_check`, `reset`, `growth`: background scrub, verification, factory reset and online growth.
 //! - `head`, `origin`, `tools`: block decoding for programs that run without a leader.
 
+mod block_check;
 mod blocks;
 mod checkpoint;
 mod checkpoint_scan;
@@ -30,7 +31,6 @@ mod log_scan;
 mod new_store;
 mod opening;
 mod origin;
-mod probe;
 mod reader;
 mod recovery;
 mod replay;
@@ -41,6 +41,7 @@ mod seat;
 mod seat_steps;
 pub(super) mod tools;
 
+pub(super) use block_check::{BlockCheck, Target};
 pub(super) use blocks::Headers;
 pub(super) use checkpoint::{Checkpoint, WriteBatch};
 pub use head::{HeadBlock, RootSummary};
@@ -48,7 +49,6 @@ pub use layout::Layout;
 pub(super) use log::{Log, LogState, RecordHeader};
 pub use new_store::NewStore;
 pub(super) use opening::Opening;
-pub(super) use probe::{Probe, Target};
 pub(super) use recovery::{Recovery, RecoveryProgress};
 pub(super) use reset::Reset;
 pub(super) use seat::OwnSeat;
@@ -97,7 +97,7 @@ impl Context {
     }
 }
 
-/// The tag of the transfers of a [`Probe`] or a [`Reset`].
+/// The tag of the transfers of a [`BlockCheck`] or a [`Reset`].
 pub(super) const MAINTENANCE_TAG: u8 = u8::MAX;
 
 /// The tag of the transfers of an online growth.

@@ -403,7 +403,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
             (Task::Inspect(inspection), Some(engine)) => {
                 if let transfer @ Some(_) =
                     inspection
-                        .probe
+                        .block_check
                         .poll_disk(now, &engine.disk, buffer.first_chunk_mut()?)
                 {
                     return transfer;
@@ -426,7 +426,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
 
         match (&mut self.task, self.store.engine()) {
             (Task::Inspect(inspection), Some(mut engine)) => {
-                inspection.probe.handle_disk(now, &mut engine.disk, outcome);
+                inspection.block_check.handle_disk(now, &mut engine.disk, outcome);
             }
             (Task::Reset(reset), _) => {
                 if let Err(fault) = reset.handle_disk(outcome) {

@@ -26,7 +26,7 @@ use crate::platform::time::{Instant, earliest};
 use crate::server::stream::IsMounted;
 use crate::store::data::row_repair::{Candidate, Mended, Mender};
 use crate::store::data::tools::{is_valid_row, keys_between};
-use crate::store::disk::{Probe, Target};
+use crate::store::disk::{BlockCheck, Target};
 use crate::store::protocol::maintenance::Finding;
 use crate::store::tree::{Link, Stall, Traversal};
 
@@ -133,7 +133,7 @@ pub(in crate::store) struct Inspection {
     reported: heapless::Vec<u32, REPORTED_MAX>,
     /// After this time, no write of an earlier leader can land.
     quiet_at: Instant,
-    pub(in crate::store) probe: Probe,
+    pub(in crate::store) block_check: BlockCheck,
     /// One bit for each page of the current window that is not an orphan.
     reached: [u8; WINDOW_PAGES as usize / 8],
     /// The scratch space of `row_repair`.
@@ -167,7 +167,7 @@ impl Inspection {
             },
             reported: heapless::Vec::new(),
             quiet_at,
-            probe: Probe::new(reserved_blocks, is_valid_row),
+            block_check: BlockCheck::new(reserved_blocks, is_valid_row),
             reached: [0; _],
             candidates: [Candidate::default(); _],
             row_repair: Mender::new(0),
@@ -213,7 +213,7 @@ impl Inspection {
     ) -> Option<Instant> {
         let retry_at = earliest(&[
             engine.stay_paused(now),
-            self.probe.wake(now),
+            self.block_check.wake(now),
             Some(self.quiet_at).filter(|&at| at > now),
         ]);
 
@@ -338,7 +338,7 @@ impl Inspection {
         };
 
         let target = if restores { Target::NewLabel } else { target };
-        let is_corrupt = self.probe.check(&engine.disk, at, target)?.is_none();
+        let is_corrupt = self.block_check.check(&engine.disk, at, target)?.is_none();
         // A corrupt label is visited once more, to rewrite it. `NewLabel` never leads to a third visit.
         let restores = is_corrupt && self.repairs && target == Target::Label;
         let next = Stage::Metadata {
@@ -366,7 +366,7 @@ impl Inspection {
         let disk = &engine.disk;
         let at = disk.context.layout.page(link.place);
         let target = Target::Page(Some(link.birth), self.traversal.level);
-        if self.probe.check(disk, at, target)?.is_some() {
+        if self.block_check.check(disk, at, target)?.is_some() {
             return Ok(Stage::Leave(Purpose::Check));
         }
 
@@ -400,10 +400,10 @@ impl Inspection {
         let tree = &mut engine.disk.tree;
         let link = self.traversal.link(tree)?;
         if tree.has_page(&self.traversal, is_valid_row)? {
-            self.probe.rounds = 0;
+            self.block_check.rounds = 0;
             return Ok(Stage::Leave(Purpose::Prune));
         }
-        if self.probe.repeats_round() {
+        if self.block_check.repeats_round() {
             tree.cache.forget_corrupt();
             return Ok(Stage::Visit(Purpose::Prune));
         }
@@ -517,7 +517,10 @@ impl Inspection {
 
         let context = engine.disk.context;
         let at = context.layout.page(page_no);
-        let Some(birth) = self.probe.check(&engine.disk, at, Target::Page(None, None))? else {
+        let Some(birth) = self
+            .block_check
+            .check(&engine.disk, at, Target::Page(None, None))?
+        else {
             return Ok(self.emit(Finding::Block(context.page_block(page_no)), Stage::Lost(page_no)));
         };
         Ok(Stage::Adopt(

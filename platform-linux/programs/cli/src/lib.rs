@@ -338,7 +338,7 @@ fn options_of(service: &std::ffi::OsStr) -> Result<ostrakon_daemon::setup::Optio
 /// Runs a helper process if a node started this executable as one, and returns its exit code.
 ///
 /// The supervisor kills the service when it must stop, the steward starts and monitors it, and the
-/// reporter notifies the other voters if the node dies. `ostrakon lock` starts a keeper and a supervisor.
+/// reporter notifies the other voters if the node dies. `ostrakon lock` starts a sentinel and a supervisor.
 fn run_as_helper() -> Option<u8> {
     let mut arguments = std::env::args_os().skip(1);
     let first = arguments.next()?;
@@ -349,8 +349,8 @@ fn run_as_helper() -> Option<u8> {
         name(c"supervisor");
         return Some(ostrakon_supervisor::keep(arguments));
     }
-    if first == ostrakon_supervisor::KEEPER_ARGUMENT {
-        return Some(ostrakon_supervisor::run_keeper(arguments));
+    if first == ostrakon_supervisor::SENTINEL_ARGUMENT {
+        return Some(ostrakon_supervisor::run_sentinel(arguments));
     }
     if first == ostrakon_supervisor::LOCK_SUPERVISOR_ARGUMENT {
         name(c"supervisor");

@@ -1,7 +1,7 @@
 //! Runs the program of `ostrakon lock`, and ends it with all its descendants before the lock can expire.
 //!
 //! ```text
-//! ostrakon lock ── keeper (/bin/sh) ── supervisor ── PROGRAM ── processes that it starts
+//! ostrakon lock ── sentinel (/bin/sh) ── supervisor ── PROGRAM ── processes that it starts
 //! ```
 //!
 //! Each of the first three is a *subreaper*, which adopts the orphans below it. So no descendant escapes by
@@ -22,8 +22,8 @@ use ostrakon_linux_shim::stderr_log::log_error;
 use ostrakon_sys::{kernel, processes};
 use rustix::process::{Pid, Signal, WaitOptions};
 
-use super::keeper;
 use super::runner::send_command;
+use super::sentinel;
 use super::supervisor::pause_between_kills;
 use super::wire::{Ending, Report, RunDeadline, SupervisorCommand};
 
@@ -43,7 +43,7 @@ pub enum HolderEnd {
 #[derive(Debug)]
 pub struct Holder {
     supervisor: HolderSocket,
-    keeper: Child,
+    sentinel: Child,
     /// Children that this process has inherited from a shell's `exec`. They are not the program's.
     strangers: Vec<Pid>,
 }
@@ -57,7 +57,7 @@ pub struct HolderSocket {
 }
 
 impl Holder {
-    /// Starts the keeper and the supervisor, but not the program. They take some milliseconds to start, for
+    /// Starts the sentinel and the supervisor, but not the program. They take some milliseconds to start, for
     /// which the lock need not be held.
     pub fn prepare(program: &[OsString], lock_name: &OsStr) -> io::Result<Self> {
         processes::require_child_lists()?;
@@ -66,24 +66,24 @@ impl Holder {
         let strangers = processes::children(own);
 
         let (socket, theirs) = UnixStream::pair()?;
-        let mut command = keeper::command(theirs, program);
+        let mut command = sentinel::command(theirs, program);
         command.env("OSTRAKON_LOCK", lock_name);
-        // The keeper must survive if ostrakon's own session is killed.
-        let keeper = kernel::in_own_session(&mut command).spawn()?;
+        // The sentinel must survive if ostrakon's own session is killed.
+        let sentinel = kernel::in_own_session(&mut command).spawn()?;
 
         Ok(Self {
             supervisor: HolderSocket {
                 stream: Arc::new(socket),
                 is_program_gone: Arc::default(),
             },
-            keeper,
+            sentinel,
             strangers,
         })
     }
 
-    /// Whether the keeper and the supervisor still wait for the start.
+    /// Whether the sentinel and the supervisor still wait for the start.
     pub fn is_prepared(&mut self) -> bool {
-        matches!(self.keeper.try_wait(), Ok(None))
+        matches!(self.sentinel.try_wait(), Ok(None))
     }
 
     /// Starts the program, which is killed at `until`. It gets the fencing token in `OSTRAKON_LOCK_TOKEN`.
@@ -97,9 +97,9 @@ impl Holder {
         self.supervisor.clone()
     }
 
-    /// Whether the keeper was killed. It exits by itself only when the program is gone.
-    pub fn has_lost_keeper(&mut self) -> io::Result<bool> {
-        Ok(self.keeper.try_wait()?.is_some_and(|status| !status.success()))
+    /// Whether the sentinel was killed. It exits by itself only when the program is gone.
+    pub fn has_lost_sentinel(&mut self) -> io::Result<bool> {
+        Ok(self.sentinel.try_wait()?.is_some_and(|status| !status.success()))
     }
 
     /// Lets the program run until a later time, unless it was killed already.
@@ -112,14 +112,14 @@ impl Holder {
     }
 
     /// Kills what is left of the program, and waits until that is gone. If nothing is left, this does not wait
-    /// for the keeper and the supervisor, whose exit would delay the next holder.
+    /// for the sentinel and the supervisor, whose exit would delay the next holder.
     pub fn kill_program(&mut self) {
         if !self.supervisor.is_program_gone.load(Ordering::SeqCst) {
             self.kill_all();
         }
     }
 
-    /// Ends the program, the supervisor and the keeper, and waits until they are gone.
+    /// Ends the program, the supervisor and the sentinel, and waits until they are gone.
     fn kill_all(&mut self) {
         let begun = clock::now();
         let pause = || pause_between_kills(begun);
@@ -127,14 +127,14 @@ impl Holder {
         // The supervisor takes the end of its input as an order to kill the program at once.
         let _ = self.supervisor.stream.shutdown(Shutdown::Write);
 
-        // The keeper exits when nothing is left below it. It and the supervisor may have been suspended by
+        // The sentinel exits when nothing is left below it. It and the supervisor may have been suspended by
         // SIGSTOP, so kill its descendants from here, and resume it.
-        let keeper = Pid::from_child(&self.keeper);
+        let sentinel = Pid::from_child(&self.sentinel);
         let status = loop {
-            match self.keeper.try_wait() {
+            match self.sentinel.try_wait() {
                 Ok(None) => {
-                    processes::kill_trees(processes::children(keeper));
-                    let _ = rustix::process::kill_process(keeper, Signal::CONT);
+                    processes::kill_trees(processes::children(sentinel));
+                    let _ = rustix::process::kill_process(sentinel, Signal::CONT);
                     pause();
                 }
                 Ok(status) => break status,
@@ -142,7 +142,7 @@ impl Holder {
             }
         };
 
-        // A keeper that was killed has left its descendants to this process, the next subreaper.
+        // A sentinel that was killed has left its descendants to this process, the next subreaper.
         if !status.is_some_and(|status| status.success()) {
             while self.kill_orphans() {
                 pause();

@@ -24,7 +24,7 @@
 //! - `monitor`: the node's thread that waits for the supervisor, and checks for leftovers.
 //! - `supervisor`: the supervisor's side.
 //! - [`service`]: the filesystems, addresses and checks of a program.
-//! - [`Holder`], `keeper`: the same supervisor for the program of `ostrakon lock`, without confinement.
+//! - [`Holder`], `sentinel`: the same supervisor for the program of `ostrakon lock`, without confinement.
 //! - `stop`, `job`: which processes get the stop signal, and when those of a lock's program do.
 //! - `process`, `signal`: the variables and the stop signal of a program.
 //! - `wire`: the messages between node and supervisor.
@@ -35,11 +35,11 @@
 
 mod holder;
 mod job;
-mod keeper;
 mod monitor;
 pub mod namespace;
 mod process;
 mod runner;
+mod sentinel;
 pub mod service;
 mod shares;
 mod signal;
@@ -55,10 +55,10 @@ use ostrakon_sys::leftovers::Disks;
 use rustix::fs::Access;
 
 pub use holder::{Holder, HolderEnd, HolderSocket};
-pub use keeper::{KEEPER_ARGUMENT, LOCK_SUPERVISOR_ARGUMENT, run_keeper, run_lock_supervisor};
 pub use process::ProcessSettings;
 pub use runner::Limit;
 pub use runner::{End, Runner, RunnerEvent};
+pub use sentinel::{LOCK_SUPERVISOR_ARGUMENT, SENTINEL_ARGUMENT, run_lock_supervisor, run_sentinel};
 pub use shares::ReadOnlyShares;
 pub use signal::AnySignal;
 pub use wire::Condition;

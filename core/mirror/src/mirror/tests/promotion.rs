@@ -171,7 +171,7 @@ pub(super) fn diverged_host_does_not_depose_the_leader(rules: Rules) -> bool {
 }
 
 #[test]
-fn standalone_leader_repairs_a_lower_ballot_and_probes_before_a_higher_one() {
+fn standalone_leader_repairs_a_lower_ballot_and_checks_before_a_higher_one() {
     let mut rig = before_resync(Rules::ALL);
     rig.restart(1);
     let at = place(LABELS[0]);

@@ -311,7 +311,7 @@ fn supervise(
             Ok(LockEvent::Ended(HolderEnd::Failed(why))) => return Err(io::Error::other(why)),
             Ok(LockEvent::Ended(HolderEnd::Unsupervised)) => return Ok(Err(UNSUPERVISED.to_owned())),
             Ok(LockEvent::Confirmed(confirmation)) => {
-                if holder.has_lost_keeper()? {
+                if holder.has_lost_sentinel()? {
                     return Ok(Err(UNSUPERVISED.to_owned()));
                 }
                 match confirmation {

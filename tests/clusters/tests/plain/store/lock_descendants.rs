@@ -70,8 +70,8 @@ fn daemon_of_the_program_ends_with_the_lock() {
     kill_every_ostrakon(&locker);
     until("the end of the daemon", || !runs(&daemon));
 
-    // The keeper, the supervisor, and both.
-    for (name, helpers) in [("keeper", 1..2), ("supervisor", 2..3), ("helpers", 1..3)] {
+    // The sentinel, the supervisor, and both.
+    for (name, helpers) in [("sentinel", 1..2), ("supervisor", 2..3), ("helpers", 1..3)] {
         let (mut locker, daemon) = start(name);
         kill_at_once(&process_tree(&locker)[helpers]);
         assert_eq!(locker.wait_exit(), Some(9), "{name}");

@@ -85,7 +85,7 @@ mod timed {
 
         let (mut locker, child) = start("unwatched", " --with-mount");
         let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", locker.0.id())).unwrap();
-        let keeper = children
+        let sentinel = children
             .split(' ')
             .next()
             .unwrap()
@@ -93,11 +93,11 @@ mod timed {
             .ok()
             .and_then(Pid::from_raw);
         assert_eq!(
-            rustix::process::getsid(keeper).ok(),
-            keeper,
+            rustix::process::getsid(sentinel).ok(),
+            sentinel,
             "a session of its own"
         );
-        rustix::process::kill_process(keeper.unwrap(), Signal::KILL).unwrap();
+        rustix::process::kill_process(sentinel.unwrap(), Signal::KILL).unwrap();
         assert!(locker.wait_exit() == Some(9) && !runs(&child));
         let store = site.connect();
         let started_at = Instant::now();

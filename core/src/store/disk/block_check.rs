@@ -28,7 +28,7 @@ const RETRY_ROUNDS: u8 = 3;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::store) enum Target {
     Label,
-    /// A label that the probe rewrites first, and then reads back.
+    /// A label that the check rewrites first, and then reads back.
     NewLabel,
     /// The newest checkpoint record.
     Checkpoint,
@@ -55,7 +55,7 @@ enum State {
 }
 
 #[derive(Clone, Debug)]
-pub(in crate::store) struct Probe {
+pub(in crate::store) struct BlockCheck {
     state: State,
     reader: BlockReader,
     /// How often the current block has used up its retries.
@@ -64,7 +64,7 @@ pub(in crate::store) struct Probe {
     is_valid: RowTest,
 }
 
-impl Probe {
+impl BlockCheck {
     pub(in crate::store) fn new(reserved_blocks: u64, is_valid: RowTest) -> Self {
         Self {
             state: State::Idle,

@@ -1,6 +1,6 @@
 //! The two processes between `ostrakon lock` and its program; see [`super::Holder`].
 //!
-//! The first starts the supervisor, and then replaces itself by a shell, the *keeper*. That kills the program's
+//! The first starts the supervisor, and then replaces itself by a shell, the *sentinel*. That kills the program's
 //! processes if every process of ostrakon is killed. The shell does not start the program itself, because it would
 //! change its environment and its signals.
 
@@ -16,10 +16,10 @@ use ostrakon_sys::kernel;
 use super::supervisor::{self, Mode};
 use super::wire::Report;
 
-/// The internal first argument of the keeper. The descriptor of the command's socket and the program follow.
-pub const KEEPER_ARGUMENT: &str = "__keep";
+/// The internal first argument of the sentinel. The descriptor of the command's socket and the program follow.
+pub const SENTINEL_ARGUMENT: &str = "__keep";
 
-/// The same for the supervisor of a lock. The descriptor of the keeper's socket comes before the others.
+/// The same for the supervisor of a lock. The descriptor of the sentinel's socket comes before the others.
 pub const LOCK_SUPERVISOR_ARGUMENT: &str = "__supervise-lock";
 
 /// Its stdin and stdout are a socket to the supervisor, which reaches EOF when that exits.
@@ -47,9 +47,9 @@ while found=; kill_children $$; [ "$found" ]; do
 done
 exit 0"#;
 
-/// The command that starts the keeper, and below it the supervisor and `program`.
+/// The command that starts the sentinel, and below it the supervisor and `program`.
 pub(super) fn command(socket: UnixStream, program: &[OsString]) -> Command {
-    let mut command = helper(KEEPER_ARGUMENT);
+    let mut command = helper(SENTINEL_ARGUMENT);
     kernel::pass_descriptor(&mut command, socket.into()).args(program);
     command
 }
@@ -60,16 +60,16 @@ fn helper(argument: &str) -> Command {
     command
 }
 
-/// The keeper's `main`, with the arguments after [`KEEPER_ARGUMENT`]. Returns only after a failure.
-pub fn run_keeper(mut arguments: impl Iterator<Item = OsString>) -> u8 {
+/// The sentinel's `main`, with the arguments after [`SENTINEL_ARGUMENT`]. Returns only after a failure.
+pub fn run_sentinel(mut arguments: impl Iterator<Item = OsString>) -> u8 {
     if let Some(mut socket) = next_socket(&mut arguments) {
-        let Err(error) = become_keeper(&socket, arguments);
+        let Err(error) = become_sentinel(&socket, arguments);
         let _ = writeln!(socket, "{}", Report::Failed(error.to_string()));
     }
     1
 }
 
-fn become_keeper(
+fn become_sentinel(
     socket: &UnixStream,
     program: impl Iterator<Item = OsString>,
 ) -> io::Result<std::convert::Infallible> {
@@ -95,12 +95,13 @@ fn become_keeper(
 
 /// The `main` of a lock's supervisor, with the arguments after [`LOCK_SUPERVISOR_ARGUMENT`].
 pub fn run_lock_supervisor(mut arguments: impl Iterator<Item = OsString>) -> u8 {
-    let (Some(mut keeper), Some(socket)) = (next_socket(&mut arguments), next_socket(&mut arguments)) else {
+    let (Some(mut sentinel), Some(socket)) = (next_socket(&mut arguments), next_socket(&mut arguments))
+    else {
         return 1;
     };
 
-    // Until the shell has sent its line, the keeper may still be a process of ostrakon.
-    if keeper.read_exact(&mut [0]).is_err() {
+    // Until the shell has sent its line, the sentinel may still be a process of ostrakon.
+    if sentinel.read_exact(&mut [0]).is_err() {
         return 1;
     }
     supervisor::run(Mode::Lock(socket.into()), arguments.collect())
