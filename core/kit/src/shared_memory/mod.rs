@@ -75,6 +75,7 @@ mod packing;
 mod repair;
 mod scrub;
 mod settings;
+mod settings_check;
 mod swap;
 mod verify;
 

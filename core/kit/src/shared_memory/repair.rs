@@ -1,4 +1,4 @@
-//! Checks a label, a superblock frame or the settings on the shared chip, and prepares its repair. `scrub`
+//! Checks a label or a superblock frame on the shared chip, and prepares its repair. `scrub`
 //! runs these on the leader.
 //!
 //! A *frame* is a checksummed record that one transfer writes. Bus noise can flip an address bit, so that
@@ -12,11 +12,7 @@ use ostrakon_core::{DiskError, Elector};
 use super::MemoryDisk;
 use super::bus::Bus;
 use super::frame::{self, MARKER_AT, PAYLOAD_AT};
-use super::hash::{FNV_BASIS, extend_hash};
-use super::layout::{
-    CHUNK_BYTES, HEADER_FRAME, LABEL_BYTES, Label, SETTINGS_BYTES_MAX, SMALL_FRAME_BYTES, SPLICE_AT,
-    SUPER_FRAME,
-};
+use super::layout::{LABEL_BYTES, Label, SMALL_FRAME_BYTES, SUPER_FRAME};
 use super::packing::pack;
 use super::verify::Operation;
 use crate::Clock;
@@ -80,52 +76,6 @@ fn holds_stray_frame(window: &[u8; WINDOW_BYTES], label: &Label) -> bool {
             frame::payload(number, &window[start..])
                 .is_some_and(|payload| !payload.is_empty() && last_wrong < start + PAYLOAD_AT + payload.len())
         })
-}
-
-// `differing_chunks` needs a bit for each chunk.
-const _: () = assert!(SETTINGS_BYTES_MAX <= CHUNK_BYTES * u32::BITS as usize);
-
-/// What a [`SettingsCheck`] does next. A check passes through these in order.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum CheckStage {
-    /// Whatever else changes `Chip::commit` must return the check to this stage.
-    ReadHeaders,
-    Compare,
-    /// Only the source is intact, and the other copy is being rewritten from it.
-    Copy,
-}
-
-/// The progress of a comparison of both copies of the settings.
-pub(super) struct SettingsCheck {
-    stage: CheckStage,
-    /// The copy that is read first, and from which a repair takes its data.
-    source: u8,
-    /// Neither copy is intact. Their parts from [`SPLICE_AT`] on therefore count as exchanged.
-    is_spliced: bool,
-    /// A step of this check has asked for a write.
-    has_written: bool,
-    /// One bit for each chunk in which the copies have differed.
-    differing_chunks: u32,
-    /// The bytes compared so far.
-    at: u32,
-    /// Their hash in each copy, as it is after the repairs so far.
-    hashes: [u32; 2],
-}
-
-impl SettingsCheck {
-    pub(super) const NEW: Self = Self {
-        stage: CheckStage::ReadHeaders,
-        source: 0,
-        is_spliced: false,
-        has_written: false,
-        differing_chunks: 0,
-        at: 0,
-        hashes: [FNV_BASIS; _],
-    };
-
-    pub(super) const fn restart(&mut self) {
-        self.stage = CheckStage::ReadHeaders;
-    }
 }
 
 impl<M: Bus> MemoryDisk<'_, M> {
@@ -200,105 +150,6 @@ impl<M: Bus> MemoryDisk<'_, M> {
             frame::finish(frame, &mut bytes[..length]);
             self.block[..SMALL_FRAME_BYTES].copy_from_slice(bytes);
             found.repair(offset, length);
-            Ok(())
-        }
-    }
-
-    /// Runs one step of the check of the settings. A step must be short, so a check takes many:
-    ///
-    /// 1. Read the headers, to find the newest record.
-    /// 2. Hash both copies, one chunk per step, and note the chunks in which they differ.
-    /// 3. If a copy has the record's hash but lacks its header, write the header.
-    /// 4. If neither has that hash, repeat step 2 with their *splice*: the start of one copy, and the other
-    ///    from [`SPLICE_AT`] on.
-    /// 5. If only one has it, go through the chunks again, and rewrite those that have differed.
-    pub(super) fn check_settings(
-        &mut self,
-        clock: &impl Clock,
-        operation: &mut Operation,
-        found: &mut Finding,
-    ) -> impl Future<Output = Result<(), DiskError>> {
-        async move {
-            let chip = &mut self.chip;
-            let check = &mut self.scrub.settings;
-            if check.stage != CheckStage::ReadHeaders
-                && let Some(header) = chip.commit.header
-            {
-                // The hashes are meaningful only once all chunks were compared.
-                let is_intact = [check.hashes[0] == header.hash, check.hashes[1] == header.hash];
-                let has_source = is_intact[0] || is_intact[1];
-                // The first copy that may lack the header.
-                let copy = usize::from(chip.commit.is_in_copy[0]);
-
-                if check.at < header.length {
-                    // Read the source's chunk into the block buffer, from which a repair would be written.
-                    let source = usize::from(check.source % 2);
-                    let length = CHUNK_BYTES.min((header.length - check.at) as usize);
-                    let chunk = &mut self.block[..length];
-                    // In a splice, the two copies exchange their roles from `SPLICE_AT` on.
-                    let from = source ^ usize::from(check.is_spliced && check.at >= SPLICE_AT as u32);
-                    let offset = chip.area.settings_offset(from) + check.at;
-                    chip.read(clock, operation, offset, length, &|_: &[u8], reads: u8| reads > 1)
-                        .await?;
-                    chunk.copy_from_slice(&chip.buffer[..length]);
-
-                    // Compare it with the other copy. `other` is what that copy holds after this step.
-                    found.offset = chip.area.settings_offset(1 - from) + check.at;
-                    let mut other = &*chunk;
-                    if chip.differs(clock, operation, found.offset, chunk).await? {
-                        // Rewrite only a chunk that also differed when the source's hash was verified. A new
-                        // difference may mean that the source itself has been damaged since.
-                        let bit = 1 << (check.at / CHUNK_BYTES as u32 % u32::BITS);
-                        if check.stage == CheckStage::Copy && check.differing_chunks & bit != 0 {
-                            found.length = length;
-                        } else {
-                            other = &chip.buffer[..length];
-                        }
-                        check.differing_chunks |= bit;
-                    }
-
-                    check.hashes[source] = extend_hash(check.hashes[source], chunk);
-                    check.hashes[1 - source] = extend_hash(check.hashes[1 - source], other);
-                    check.at += CHUNK_BYTES as u32;
-                } else if is_intact[copy] && !check.is_spliced && !chip.commit.is_in_copy[copy] {
-                    // This copy's data has the right hash, so the header may commit it. A splice proves neither.
-                    let frame = HEADER_FRAME + copy as u8;
-                    let bytes = header.encode(frame);
-                    self.block[..bytes.len()].copy_from_slice(&bytes);
-                    found.offset = chip.area.frame_offset(frame);
-                    found.length = bytes.len();
-                    chip.commit.is_in_copy[copy] = true;
-                } else if is_intact != [true; 2]
-                    && check.stage == CheckStage::Compare
-                    && (has_source || !check.is_spliced)
-                {
-                    // Only the corrupt copy is rewritten, so a crash in the repair leaves the intact one. If
-                    // neither is intact, their splice is compared first.
-                    if has_source {
-                        check.stage = CheckStage::Copy;
-                    } else {
-                        check.is_spliced = true;
-                    }
-                    check.source = is_intact[1].into();
-                    check.at = 0;
-                    check.hashes = [FNV_BASIS; _];
-                } else {
-                    // The check ends: both copies are intact, or nothing is left to try.
-                    found.is_repaired = check.has_written && is_intact[0] && is_intact[1];
-                    return Ok(());
-                }
-            } else {
-                // A check begins.
-                chip.read_headers(clock, operation).await?;
-                *check = SettingsCheck {
-                    stage: CheckStage::Compare,
-                    ..SettingsCheck::NEW
-                };
-            }
-
-            check.has_written |= found.length > 0;
-            // Without a valid header, there is no record to compare.
-            found.is_last = chip.commit.header.is_none();
             Ok(())
         }
     }
