@@ -26,11 +26,6 @@ use crate::{Copies, Part};
 const DEBOUNCE_TIME: Duration = Duration::from_secs(2);
 const SLOW_DEBOUNCE_TIME: Duration = Duration::from_secs(6);
 
-/// Indices into `Diagnostics::faulty_since`.
-const REPLICA: usize = 0;
-const WITNESS: usize = 1;
-const VERIFICATION: usize = 2;
-
 /// The replication status, and the failed components.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MirrorHealth {
@@ -56,17 +51,62 @@ struct Conditions {
     has_witness_remedy: bool,
 }
 
+/// Since when a condition has held without a break.
+#[derive(Debug, Default)]
+struct Debounce(Option<Instant>);
+
+impl Debounce {
+    /// Takes the present value, and returns whether it has been true for `time`.
+    fn update(&mut self, now: Instant, holds: bool, time: Duration) -> bool {
+        if !holds {
+            self.0 = None;
+            return false;
+        }
+        now.since(*self.0.get_or_insert(now)) >= time
+    }
+}
+
+/// Whether a failover could rely on the witness.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum WitnessTrust {
+    /// Each report since the start has shown trouble with it, but no error yet.
+    Untried,
+    Trusted,
+    /// It has failed before it ever worked, or for long, and in-sync replicas have not used it since. Each problem
+    /// is then reported at once.
+    Unverified,
+}
+
+impl WitnessTrust {
+    /// `has_error` is the device's state, and `has_lasted` says that the report's trouble is not transient.
+    fn after(self, report: &Report, has_error: bool, has_lasted: bool) -> Self {
+        let Some(trouble) = report.witness else {
+            let awaits_sync = self == Self::Unverified && report.replicas != Redundancy::Two;
+            return if awaits_sync {
+                Self::Unverified
+            } else {
+                Self::Trusted
+            };
+        };
+
+        let has_failed_at_start = self == Self::Untried && has_error;
+        let has_failed_for_long = has_lasted && trouble != WitnessTrouble::Slow;
+        if has_failed_at_start || has_failed_for_long {
+            Self::Unverified
+        } else {
+            self
+        }
+    }
+}
+
 /// Debounces faults, and detects changes in the report.
 #[derive(Debug)]
 pub(super) struct Diagnostics {
     started_at: Instant,
-    /// Since when the replica and the witness have had trouble, and since when a verification has run.
-    faulty_since: [Option<Instant>; 3],
-    /// The witness was missing or hung at the start, or has been reported, and in-sync replicas have not used it
-    /// since. A failover could fail until then, so each problem is reported at once.
-    is_witness_unverified: bool,
-    /// Some report since the start has shown no trouble with the witness.
-    has_witness_worked: bool,
+    replica_fault: Debounce,
+    witness_fault: Debounce,
+    verification: Debounce,
+    witness_trust: WitnessTrust,
     /// The previous report, and the conditions at that time.
     last: Option<(Report, Conditions)>,
     undo: UndoHealth,
@@ -77,16 +117,21 @@ impl Diagnostics {
     pub(super) fn new(now: Instant, was_witness_unreadable: bool) -> Self {
         Self {
             started_at: now,
-            faulty_since: [None; 3],
-            is_witness_unverified: was_witness_unreadable,
-            has_witness_worked: false,
+            replica_fault: Debounce::default(),
+            witness_fault: Debounce::default(),
+            verification: Debounce::default(),
+            witness_trust: if was_witness_unreadable {
+                WitnessTrust::Unverified
+            } else {
+                WitnessTrust::Untried
+            },
             last: None,
             undo: UndoHealth::default(),
             is_stopping: false,
         }
     }
 
-    /// Makes the next update publish, even for an unchanged report.
+    /// Makes the next update publish, even for an unchanged report. Call it after a change that only the texts show.
     pub(super) const fn invalidate(&mut self) {
         self.last = None;
     }
@@ -105,90 +150,93 @@ impl Diagnostics {
             self.invalidate();
         }
 
-        // A witness that fails before it has ever worked is unverified, until it works with both replicas in
-        // sync.
-        self.has_witness_worked |= report.witness.is_none();
-        self.is_witness_unverified = match report.witness {
-            Some(_) => self.is_witness_unverified || (!self.has_witness_worked && witness.error.is_some()),
-            None => self.is_witness_unverified && report.replicas != Redundancy::Two,
-        };
-
-        let mut has_lasted = |index: usize, is_faulty: bool, time| {
-            self.faulty_since[index] = is_faulty.then(|| self.faulty_since[index].unwrap_or(now));
-            self.faulty_since[index].is_some_and(|at| now.since(at) >= time)
-        };
-        let is_slow = report.witness == Some(WitnessTrouble::Slow);
-        let witness_debounce_time = if is_slow {
-            SLOW_DEBOUNCE_TIME
-        } else {
-            DEBOUNCE_TIME
-        };
-        let is_replica_faulty = report.replica.is_some() || report.corrupt.or(report.mismatched).is_some();
-        let conditions = Conditions {
-            reports_replica: has_lasted(REPLICA, is_replica_faulty, DEBOUNCE_TIME),
-            reports_witness: has_lasted(WITNESS, report.witness.is_some(), witness_debounce_time)
-                || self.is_witness_unverified,
-            is_status_known: now.since(self.started_at) >= DEBOUNCE_TIME
-                || !matches!(report.replicas, Redundancy::One(_)),
-            is_stopping: self.is_stopping,
-            is_verifying: has_lasted(VERIFICATION, export.is_verifying, DEBOUNCE_TIME),
-            has_extension_error: replica.extension_error.is_some(),
-            has_witness_remedy: witness.error.as_ref().is_some_and(|error| error.remedy.is_some()),
-        };
-        // Once reported, a witness fault other than slowness stays suspect until in-sync replicas use it.
-        self.is_witness_unverified |= conditions.reports_witness && !is_slow;
-
-        if self.last.replace((report, conditions)) == Some((report, conditions)) {
+        let conditions = self.observe(now, &report, [replica, witness], export);
+        if self.last == Some((report, conditions)) {
             return None;
         }
+        self.last = Some((report, conditions));
 
-        // Each part has one message, so a later fault of the replica below replaces an earlier one.
         let mut impaired = BTreeMap::new();
-        if let Some(reason) = &replica.extension_error {
-            impaired.insert(
-                Part::Copy,
-                format!("the replica must grow with the store, but {reason}"),
-            );
+        if let Some(why) = replica_fault(&report, conditions, replica, export) {
+            impaired.insert(Part::Copy, why);
         }
-        if conditions.reports_replica {
-            if let Some(block) = report.mismatched {
-                impaired.insert(Part::Copy, describe_mismatch(block));
-            }
-            if let Some(block) = report.corrupt {
-                impaired.insert(Part::Copy, describe_corruption(block, replica));
-            }
-            if let Some(fault) = report.replica {
-                impaired.insert(
-                    Part::Copy,
-                    describe_replica(
-                        fault,
-                        &replica.path,
-                        replica.error.as_ref(),
-                        export.error.as_deref(),
-                    ),
-                );
-            }
-        }
-
         if conditions.reports_witness
             && let Some(fault) = report.witness
         {
             impaired.insert(Part::Witness, describe_witness(fault, witness, report.obstacle));
         }
 
-        Some(MirrorHealth {
-            copies: conditions.is_status_known.then(|| {
-                replication_status(
-                    &report,
-                    self.is_stopping,
-                    conditions.is_verifying,
-                    &self.undo,
-                    export,
-                )
-            }),
-            impaired,
-        })
+        let copies = conditions.is_status_known.then(|| {
+            replication_status(
+                &report,
+                conditions.is_stopping,
+                conditions.is_verifying,
+                &self.undo,
+                export,
+            )
+        });
+        Some(MirrorHealth { copies, impaired })
     }
+
+    /// Advances the timers and the trust in the witness.
+    fn observe(
+        &mut self,
+        now: Instant,
+        report: &Report,
+        [replica, witness]: [&DeviceDriver; 2],
+        export: &ExportDriver,
+    ) -> Conditions {
+        let witness_time = match report.witness {
+            Some(WitnessTrouble::Slow) => SLOW_DEBOUNCE_TIME,
+            _ => DEBOUNCE_TIME,
+        };
+        let has_witness_fault = self
+            .witness_fault
+            .update(now, report.witness.is_some(), witness_time);
+        self.witness_trust = self
+            .witness_trust
+            .after(report, witness.error.is_some(), has_witness_fault);
+
+        let is_replica_faulty = report.replica.is_some() || report.corrupt.or(report.mismatched).is_some();
+        Conditions {
+            reports_replica: self.replica_fault.update(now, is_replica_faulty, DEBOUNCE_TIME),
+            reports_witness: has_witness_fault || self.witness_trust == WitnessTrust::Unverified,
+            is_status_known: now.since(self.started_at) >= DEBOUNCE_TIME
+                || !matches!(report.replicas, Redundancy::One(_)),
+            is_stopping: self.is_stopping,
+            is_verifying: self.verification.update(now, export.is_verifying, DEBOUNCE_TIME),
+            has_extension_error: replica.extension_error.is_some(),
+            has_witness_remedy: witness.error.as_ref().is_some_and(|error| error.remedy.is_some()),
+        }
+    }
+}
+
+/// The gravest fault of the replica, because each part has only one message.
+fn replica_fault(
+    report: &Report,
+    conditions: Conditions,
+    replica: &DeviceDriver,
+    export: &ExportDriver,
+) -> Option<String> {
+    if conditions.reports_replica {
+        if let Some(fault) = report.replica {
+            return Some(describe_replica(
+                fault,
+                &replica.path,
+                replica.error.as_ref(),
+                export.error.as_deref(),
+            ));
+        }
+        if let Some(block) = report.corrupt {
+            return Some(describe_corruption(block, replica));
+        }
+        if let Some(block) = report.mismatched {
+            return Some(describe_mismatch(block));
+        }
+    }
+
+    let reason = replica.extension_error.as_ref()?;
+    Some(format!("the replica must grow with the store, but {reason}"))
 }
 
 fn describe_corruption(block: u64, driver: &DeviceDriver) -> String {
@@ -233,6 +281,7 @@ fn describe_replica(
                 "the replica {path} was deleted or replaced. Keep this voter running until both replicas are in sync again"
             )
         }
+        // A device that cannot be opened explains the remaining faults better than they do themselves.
         (_, Some(error)) if error.remedy.is_some() => format!("the replica cannot be used: {error}"),
         (ReplicaTrouble::Foreign, _) => {
             format!(
