@@ -351,7 +351,7 @@ impl Election {
         let was_partial = voter.seen.overflow.is_partial;
         // The log has overflowed, so this collect is discarded. The first repeat begins at once (R12).
         if !voter.end_merge(now, self.stage.ballot_in_log()) {
-            return self.pause(now, RETRY_PAUSE.times(was_partial.into()));
+            return self.pause(now, if was_partial { RETRY_PAUSE } else { Duration::ZERO });
         }
 
         let seals = self.stage.ballot_in_log().is_some();
@@ -377,10 +377,12 @@ impl Election {
     /// Normally that is a block which lacks the ballot being sealed. To erase a void or purged ballot, it
     /// is a block which still lists it.
     fn choose_block(&mut self) -> Option<usize> {
+        // A requested repair lowers the tolerance, and applies to this write only.
         let tolerated = self.voter.damage_tolerated();
+        let repairs = core::mem::take(&mut self.voter.repairs_region);
         // A clear top bit makes the choice prefer a damaged block.
-        let random = self.voter.random() >> u8::from(core::mem::take(&mut self.voter.repairs_region));
-        let spreads_void = self.voter.has_void_to_overwrite();
+        let random = self.voter.random() >> u8::from(repairs);
+        let erases_void = self.voter.spend_void_write();
         let seal = &self.voter.seen.seal;
         let writable = self.voter.seen.writable();
         let mut damage = seal.damage().or(self.collect.persistently_bad());
@@ -397,9 +399,9 @@ impl Election {
             }
         }
 
-        // The first two cases overwrite a carrier, and a purge overwrites a block that lists a fenced
-        // leader. Any other write spreads the ballot to a block that lacks it.
-        let avoided = if spreads_void || is_careful {
+        // An erasure and a careful write overwrite a carrier, and a purge overwrites a block that lists a
+        // fenced leader. Any other write spreads the ballot to a block that lacks it.
+        let avoided = if erases_void || is_careful {
             seal.carriers().complement()
         } else {
             match self.voter.seen.blocks_to_purge() {
@@ -512,6 +514,7 @@ impl Election {
         if is_second_failure {
             self.give_leader_time(now);
         }
+        // A stop wakes the cycle, which shortens a pause but not a hold.
         self.step = CycleStep::Hold(self.no_writes_until);
         self.leader_failed(now);
     }
@@ -590,8 +593,8 @@ impl Election {
 }
 
 impl Voter {
-    /// Whether the last collect found this node's void ballot in a block. Counts one write.
-    fn has_void_to_overwrite(&mut self) -> bool {
+    /// Counts one write against the budget for erasing this node's void ballot. Returns whether a block still lists it.
+    fn spend_void_write(&mut self) -> bool {
         let Some((ballot, writes)) = self.published.void_to_erase else {
             return false;
         };

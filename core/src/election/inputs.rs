@@ -1,4 +1,5 @@
-//! What the `Mount` or `Elector` tells the election. The stages only read it.
+//! What the `Mount` or `Elector` tells the election. The stages change it in only two places: a pre-vote escalates an
+//! eviction, and a new leader forgets the facts of its last server.
 
 use super::outage::Pairing;
 use super::{Eagerness, LeaderFacts, Lost};

@@ -189,7 +189,7 @@ impl Replica {
         let has_new_pair_id = header.pair.is_some() && header.pair != label.head.pair;
 
         if is_out_of_date && label.head.standing == Standing::Alone {
-            // Its history is abandoned, so no sync point relates it to the peer's.
+            // Its history is abandoned, so no sync point relates it to the peer's. The label names the new bitmap.
             self.intent = IntentBitmap::empty(io.random_id());
         }
         if reason == Occasion::Role {
@@ -222,6 +222,7 @@ impl Replica {
             extent: label.extent.max(self.file.allocated),
             // `Step::WriteHistories` sets this.
             names_histories: false,
+            // An operator confirms only one start (C19).
             is_confirmed: false,
         };
 
@@ -253,7 +254,7 @@ impl Replica {
             State::Closed => None,
             State::Opening(reads) => reads.as_mut(),
             State::Open(labels) => match &mut labels.step {
-                Some((_, transfers)) => Some(transfers),
+                Some((_, label_io)) => Some(label_io),
                 None => None,
             },
         }
@@ -274,8 +275,8 @@ impl Replica {
     }
 
     pub(super) const fn label_step_done(&mut self) {
-        if let Some(transfers) = self.label_io() {
-            transfers.in_flight -= 1;
+        if let Some(label_io) = self.label_io() {
+            label_io.in_flight -= 1;
         }
     }
 
@@ -292,8 +293,8 @@ impl Replica {
                 }
             }
             State::Open(labels) => {
-                if let Some((step, transfers)) = labels.step.take_if(|(_, transfers)| transfers.is_done()) {
-                    self.end_step(now, io, step, &transfers);
+                if let Some((step, done)) = labels.step.take_if(|(_, label_io)| label_io.is_done()) {
+                    self.end_step(now, io, step, &done);
                 }
                 if self
                     .labels()
@@ -440,11 +441,9 @@ impl Replica {
     }
 
     /// Acts on a completed step, and begins the next one of its update.
-    fn end_step(&mut self, now: Instant, io: &mut Io, step: Step, transfers: &LabelIo) {
+    fn end_step(&mut self, now: Instant, io: &mut Io, step: Step, done: &LabelIo) {
         // A new label would hide that the replica was wiped or replaced.
-        if matches!(step, Step::Periodic | Step::Check)
-            && transfers.usable_label(&io.settings) != self.label()
-        {
+        if matches!(step, Step::Periodic | Step::Check) && done.usable_label(&io.settings) != self.label() {
             return self.fail(io, ReplicaTrouble::Foreign);
         }
 

@@ -2,8 +2,8 @@
 //!
 //! The replica's *label* holds its replication state, the header (`Head`). A replica starts closed. Once the
 //! platform has opened its device, it reads the label, scans the log, and writes the label again. Only then is it
-//! *ready* for a role. A failed write closes it, because the disk's content is then unknown. A failed read affects
-//! only its own blocks.
+//! *ready* for a role. A failed write closes it, because the disk's content is then unknown. So does a failed read of
+//! the label or the log's end, or one for the undo file. A role's failed read affects only its own blocks.
 //!
 //! - `history`: what the replica contains (C10).
 //! - `label`: verifies and updates the label.
@@ -81,7 +81,7 @@ enum State {
     Closed,
     /// The device is open. The first reads of its label are due, or in flight.
     Opening(Option<LabelIo>),
-    /// The label is known.
+    /// The label is known. The replica is ready once this process has written it.
     Open(Box<Labels>),
 }
 

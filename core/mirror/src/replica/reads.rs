@@ -163,7 +163,7 @@ impl Replica {
             | (
                 Step::Control {
                     at,
-                    failures: FAILURES_MAX,
+                    failures: FAILURES_MAX..,
                 },
                 Ok(_) | Err(DiskError::Medium),
             ) => {
@@ -173,7 +173,13 @@ impl Replica {
                 self.read_block_by_block(now, io, read, at + 1, 0);
             }
             // The disk responds, so the error was a block's. Continue at the block that is in doubt.
-            (Step::Control { at, failures }, Ok(_) | Err(DiskError::Medium)) => {
+            (
+                Step::Control {
+                    at,
+                    failures: failures @ ..FAILURES_MAX,
+                },
+                Ok(_) | Err(DiskError::Medium),
+            ) => {
                 self.read_block_by_block(now, io, read, at, failures);
             }
             (Step::All, Err(_)) if read.tolerates_bad_blocks() => {

@@ -129,7 +129,8 @@ pub(in crate::store) struct Inspection {
     restarts: u8,
     /// The tables that may have lost rows.
     lost: LostTables,
-    /// The first few pages that the check reported as lost. Any other is reported when it is pruned.
+    /// The first few pages that the check reported as lost, so it is empty only if there is nothing to prune. Any
+    /// other page is reported when it is pruned.
     reported: heapless::Vec<u32, REPORTED_MAX>,
     /// After this time, no write of an earlier leader can land.
     quiet_at: Instant,
@@ -356,7 +357,7 @@ impl Inspection {
         match self.traversal.link(&mut engine.disk.tree) {
             Ok(link) if engine.disk.is_written(link) => Ok(Stage::ReadPage(link)),
             Ok(_) => Ok(Stage::Leave(Purpose::Check)),
-            // The corrupt ancestor was already reported on its own level.
+            // The check has found a loss already, presumably this ancestor. Pruning finds it in any case.
             Err(Stall::Corrupt(_)) if !self.reported.is_empty() => Ok(Stage::Leave(Purpose::Check)),
             Err(stall) => Err(stall),
         }
@@ -438,6 +439,7 @@ impl Inspection {
     }
 
     fn leave_page(&mut self, engine: &mut Engine<'_>, purpose: Purpose) -> Result<Stage, Stall> {
+        // At its end, the traversal returns to the root, where the next one begins.
         if self.traversal.advance(&mut engine.disk.tree)? {
             return Ok(Stage::Visit(purpose));
         }
@@ -457,6 +459,7 @@ impl Inspection {
     /// Unlinks a corrupt page, and notes what the later stages must mend.
     fn unlink(&mut self, engine: &mut Engine<'_>, link: Link) -> Result<Stage, Stall> {
         let tree = &mut engine.disk.tree;
+        // This depends on the page count, which pruning changes.
         let is_leaf = self.traversal.is_at_leaf(tree);
         tree.prune(&self.traversal, link)?;
         // In the same step, so that no checkpoint can hold the pruned tree without the mark (M6).

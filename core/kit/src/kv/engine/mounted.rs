@@ -86,7 +86,8 @@ impl MountedVolume {
 }
 
 impl Engine {
-    /// Replaces the mount with one that has a new node ID, and moves the jobs and the store's memory to it.
+    /// Mounts the volume under a new node ID. The jobs and the store's memory move over from the last mount, which
+    /// at first is a placeholder.
     #[inline(never)]
     pub(super) fn remount(
         &mut self,
@@ -207,11 +208,11 @@ impl Engine {
             return Ok(());
         };
 
-        let has_stopped = matches!(
+        let was_aborted = matches!(
             outcome,
             Err(_) | Ok(Unmounted::Forced | Unmounted::NotSteppedDown)
         );
-        if volume.leaving.is_some() && !has_stopped && !kit.has_unmount_order {
+        if volume.leaving.is_some() && !was_aborted && !kit.has_unmount_order {
             self.phase = Phase::Closed(Closed {
                 until: Instant(0),
                 obstacle: volume.obstacle,
@@ -224,6 +225,7 @@ impl Engine {
             return self.remount(kit, volume);
         }
 
+        // The end aborts every call that is still open.
         self.confirm_departure(outcome);
         self.end(outcome);
         Ok(())

@@ -111,7 +111,7 @@ impl Engine {
             return self.begin_opening(kit, None);
         };
 
-        // A call leaves a mounted volume only once.
+        // A call leaves a mounted volume only once, so no later attempt repeats this reformat.
         if left.is_some() {
             self.own_call.drop_reformat();
         }

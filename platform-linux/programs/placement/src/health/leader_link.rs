@@ -25,7 +25,8 @@ pub(super) struct LeaderLink {
     bulletin: Exchange,
     /// The last response to `bulletin`.
     pub(super) snapshot: Option<ServiceSnapshot>,
-    /// Whether a response has arrived since the last turn, so that the cluster's state may have changed.
+    /// Whether the monitor or the member has consumed an event since the last turn, usually a response. The
+    /// cluster's state may then have changed.
     pub(super) has_response: bool,
 }
 

@@ -2,7 +2,8 @@
 //!
 //! Each turn has three steps. The monitors *observe*, and write what they find into this voter's entry. `policy`
 //! then *decides* from those facts alone, and the monitor applies that plan. Last, `leader_link` *reports* the entry to
-//! the leader's *roster* of voters. The *bulletin* is the leader's service status.
+//! the leader's *roster* of voters. The *bulletin* is the leader's service status. `extension` connects that turn,
+//! the service's `Member` and the monitors of other hosts to the event loop.
 //!
 //! These sources find failed components ([`Part`](ostrakon_host::Part)), and each change is an event:
 //!
@@ -166,11 +167,13 @@ impl HealthMonitor {
         let network = self.components.network.state();
         let mut notices = self.observe(now, mount, &network, member.as_deref_mut(), is_active);
 
-        let facts = self.facts(now, mount, &network, member.as_deref());
+        let facts = self.take_facts(now, mount, &network, member.as_deref());
         let plan = policy::decide(&facts);
         notices.extend(self.apply(now, mount, &plan));
 
         notices.extend(self.judge_cluster(now, mount, member.as_deref()));
+        self.link.has_response = false;
+
         let fetches_bulletin = member.is_none() && self.leader_has_service();
         Steering {
             eagerness: Some(plan.eagerness),
@@ -195,7 +198,7 @@ impl HealthMonitor {
             mirror.is_cut_off.store(!has_network, Ordering::Relaxed);
         }
 
-        // Each of these monitors uses the results of those before it.
+        // Each of these monitors sees this turn's results of those before it, and the last turn's of the others.
         self.ports
             .poll(now, mount, &mut self.own, self.link.roster.as_ref(), has_network);
         let following = self.following(mount, member.as_deref(), is_active);
@@ -301,8 +304,9 @@ impl HealthMonitor {
         }
     }
 
-    /// Collects what the policy decides on. That advances the timers of a leader that should give way.
-    fn facts(
+    /// Collects what the policy decides on. That takes a pending switchover from the board, and advances the timers
+    /// of a leader that should give way.
+    fn take_facts(
         &mut self,
         now: Instant,
         mount: &mut VoterMount,
@@ -310,7 +314,7 @@ impl HealthMonitor {
         member: Option<&Member>,
     ) -> Facts {
         let leads = mount.writes_until(now).is_some();
-        let must_hand_back = self.must_hand_back(now, mount, member);
+        let must_hand_back = self.poll_handback(now, mount, member);
         let standing = if leads {
             Standing::Leads {
                 has_network: self.network_view.is_up(network),
@@ -372,7 +376,7 @@ impl HealthMonitor {
 
     /// Whether this host leads after a switchover, and no other voter can reach it. It must then give the
     /// leadership up again, which is called a *handback*.
-    fn must_hand_back(&mut self, now: Instant, mount: &mut VoterMount, member: Option<&Member>) -> bool {
+    fn poll_handback(&mut self, now: Instant, mount: &mut VoterMount, member: Option<&Member>) -> bool {
         let id = mount.rid().value();
         let Some((leader, _)) = mount.connected_to() else {
             return false;
@@ -431,7 +435,6 @@ impl HealthMonitor {
         member: Option<&Member>,
     ) -> Vec<Notice> {
         let has_service = member.is_some() || self.leader_has_service();
-        let has_response = std::mem::take(&mut self.link.has_response);
         let roster = self.link.roster.as_ref();
         let snapshot = match member {
             Some(member) => member.snapshot.as_ref(),
@@ -441,7 +444,7 @@ impl HealthMonitor {
 
         // Wait until both the roster and, with a service, the bulletin have arrived.
         let has_roster = roster.is_some() || self.link.exchange.is_unsupported();
-        if !has_response || !has_roster || snapshot.is_some() != has_service {
+        if !self.link.has_response || !has_roster || snapshot.is_some() != has_service {
             return Vec::new();
         }
 

@@ -108,7 +108,8 @@ const fn eagerness(facts: &Facts) -> Eagerness {
     }
 }
 
-/// A leader that must stay claims to be reachable, and a standby that would not serve claims not to be.
+/// Core takes this for "fit to lead". A voter that is of no use as leader is never reachable. Otherwise a leader that
+/// must stay claims to be, and a standby that would not serve claims not to be.
 const fn is_reachable(facts: &Facts) -> bool {
     if facts.lacks_application || facts.must_hand_back {
         return false;

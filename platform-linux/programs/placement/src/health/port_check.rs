@@ -1,4 +1,6 @@
 //! Tests the standbys' ports, and lets the other voters test this host's. `ports` has the sockets.
+//!
+//! The leader also connects to a standby's port to *knock*, which makes that standby poll at once.
 
 use ostrakon_core::Instant;
 use ostrakon_host::Orders;
