@@ -168,6 +168,10 @@ impl Holdoff {
     /// Begins a pause after this voter failed to serve. The pause doubles with each failure in a
     /// row, because the cause is likely to remain.
     pub(super) fn begin(&mut self, now: Instant) {
+        if self.until == Instant::NEVER {
+            return;
+        }
+
         let long_ago = now.since(self.until) >= HOLDOFF_MAX;
         self.in_a_row = if long_ago {
             1
@@ -206,5 +210,18 @@ impl Holdoff {
     pub(super) const fn make_permanent(&mut self) {
         self.is_for_fence = false;
         self.until = Instant::NEVER;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn late_resignation_leaves_a_permanent_holdoff_permanent() {
+        let mut holdoff = Holdoff::NONE;
+        holdoff.make_permanent();
+        holdoff.begin(Instant(1));
+        assert!(!holdoff.is_over(Instant(1) + HOLDOFF_MAX.times(2)));
     }
 }
