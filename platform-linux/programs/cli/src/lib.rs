@@ -3,6 +3,13 @@
 //!
 //! [`main`] expands a configuration name into options, parses the arguments and dispatches. The same
 //! executable also runs a node's helper processes, which a special first argument selects.
+//!
+//! These modules serve several commands:
+//!
+//! - `target`: finds the volume that a NAME stands for, and completes the commands that messages advise.
+//! - `daemon`, `service::file`, `mount_args`: the configuration files and the flags of a node.
+//! - `exit`, `usage_error`, `help`, `show`: exit codes, and what is printed.
+//! - `voter`, `client_disks`: the parts of the command line that the library's `durable` module runs.
 
 #![allow(missing_docs, reason = "only our own crates use this interface")]
 

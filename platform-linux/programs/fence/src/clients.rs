@@ -13,11 +13,13 @@ use super::{FenceMap, host_at};
 #[derive(Debug)]
 pub struct ClientHosts(Mutex<Result<Vec<IpAddr>, String>>);
 
-impl ClientHosts {
-    pub const fn new() -> Self {
+impl Default for ClientHosts {
+    fn default() -> Self {
         Self(Mutex::new(Ok(Vec::new())))
     }
+}
 
+impl ClientHosts {
     /// Blocks.
     pub fn reload(&self, map: &FenceMap) {
         let clients = map.clients();

@@ -38,7 +38,7 @@ pub struct HostOptions {
     /// Commands from other threads.
     pub orders: Orders,
     /// A program to run while this mount leads. Setting it opts in to running this executable again as the
-    /// program's helpers. `main` must then call `cli::main` if its first argument is
+    /// program's helpers. `main` must then call `ostrakon_cli::main` if its first argument is
     /// [`SUPERVISOR_ARGUMENT`](ostrakon_supervisor::SUPERVISOR_ARGUMENT) or
     /// [`STEWARD_ARGUMENT`](ostrakon_supervisor::service::STEWARD_ARGUMENT).
     #[doc(hidden)]

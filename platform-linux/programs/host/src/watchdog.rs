@@ -161,7 +161,7 @@ impl fmt::Display for WatchdogError {
 
 impl std::error::Error for WatchdogError {}
 
-/// A running watchdog. If this process ends without [`disarm`](Self::disarm), the watchdog resets
+/// A running watchdog. If this process ends without `disarm`, the watchdog resets
 /// the host.
 #[derive(Debug)]
 pub struct Watchdog {

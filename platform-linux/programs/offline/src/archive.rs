@@ -114,7 +114,7 @@ fn field<'a>(name: &'a str, bytes: &'a [u8]) -> (Cow<'a, str>, Cow<'a, str>) {
     }
 }
 
-/// Adds that [`field`] to an object.
+/// Adds that `field` to an object.
 pub fn set_bytes(object: &mut Value, name: &str, bytes: &[u8]) {
     let (name, text) = field(name, bytes);
     object[&*name] = text.into();

@@ -319,7 +319,7 @@ pub(crate) fn format_for(
     format_within(path, options, store, None, VolumeFormat::Original)
 }
 
-/// Like [`format_for`]. With `volume_blocks`, the volume takes only that many blocks of the device.
+/// Like `format_for`. With `volume_blocks`, the volume takes only that many blocks of the device.
 pub fn format_within(
     path: &Path,
     options: &FormatOptions,

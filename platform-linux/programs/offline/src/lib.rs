@@ -1,6 +1,6 @@
 //! Offline tools: they inspect, format and change a volume with blocking I/O, without joining its cluster.
 //! The `ostrakon` commands and a node's startup checks use them. The election's rules, such as R8, are in
-//! `docs/internals/design.md`. It is built on `ostrakon-sys`.
+//! `docs/internals/design.md`. This crate is built on `ostrakon-sys`.
 //!
 //! - [`Volume`]: an open device and its superblock.
 //! - `archive`: the format of an export.

@@ -115,7 +115,7 @@ pub(crate) fn probe(path: &Path) -> Result<(), OfflineError> {
         .map_err(|error| unresponsive(path, &error))
 }
 
-/// Like [`probe`], for a device that need not be a witness.
+/// Like `probe`, for a device that need not be a witness.
 pub fn require_response(path: &Path, limit: Duration) -> Result<(), OfflineError> {
     const TIMED_OUT: IoError = IoError::Os(Errno::TIMEDOUT);
     match call(path, limit, read_error) {
@@ -136,7 +136,7 @@ fn read_error(path: &Path) -> Option<IoError> {
         .err()
 }
 
-/// [`probe`], if a voter on this host has used `path` as its witness.
+/// `probe`, if a voter on this host has used `path` as its witness.
 pub fn probe_if_known(path: &Path) -> Result<(), OfflineError> {
     RuntimeDir::default_dir()
         .replicas_of(path)

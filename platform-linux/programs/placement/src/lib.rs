@@ -1,4 +1,4 @@
-//! Service placement and host health. The election decides who *may* run a service; this module
+//! Service placement and host health. The election decides who *may* run a service; this crate
 //! influences who *should*. It affects only availability, and cannot cause split brain.
 //!
 //! Each host reports to the leader, which publishes two documents: the *bulletin* (service status of all

@@ -1,5 +1,5 @@
 //! Spreads and persists the newest stamp of the service's filesystems, against which the next start checks
-//! them (`program::service::stamp`).
+//! them (`ostrakon_supervisor::service::stamp`).
 //!
 //! A *stamp* is a rising number that a running service keeps writing to its filesystems, so a clone or a restored
 //! copy lacks the newest one. With a *waiver* (`ostrakon trust-disk`), the operator accepts such a copy.

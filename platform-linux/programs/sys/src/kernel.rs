@@ -239,7 +239,7 @@ pub(crate) fn group_of(process: Pid) -> io::Result<Option<Pid>> {
     visible_leader(unsafe { libc::getpgid(process.as_raw_pid()) })
 }
 
-/// Like [`group_of`], for the session.
+/// Like `group_of`, for the session.
 pub fn session_of(process: Pid) -> io::Result<Option<Pid>> {
     // SAFETY: the call takes a number, and touches no memory.
     visible_leader(unsafe { libc::getsid(process.as_raw_pid()) })

@@ -1,4 +1,4 @@
-//! What the Linux programs know about this machine. Of our crates, it uses only core, the mirror and the shim.
+//! What the Linux programs know about this machine. Of our crates, it uses only core and the shim.
 //!
 //! - [`runtime`]: host-local locks, which show that a node on this host has died.
 //! - [`leftovers`]: the proof that a former leader has left nothing active on this host.

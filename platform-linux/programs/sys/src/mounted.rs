@@ -44,7 +44,7 @@ pub struct Mounted {
     pub by_host: bool,
 }
 
-/// Devices that are mounted in the mount namespace of this process, except [`READ_ONLY`] ones.
+/// Devices that are mounted in the mount namespace of this process, except `READ_ONLY` ones.
 pub fn mounted_here() -> BTreeSet<Device> {
     mounted_in(Path::new("/proc/self"), &READ_ONLY)
 }

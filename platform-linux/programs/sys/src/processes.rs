@@ -243,7 +243,7 @@ mod tests {
             return ostrakon_harness::skipped::note("a pid namespace", "needs root");
         }
 
-        let test = "sys::processes::tests::finds_children_with_and_without_the_kernels_list";
+        let test = "processes::tests::finds_children_with_and_without_the_kernels_list";
         let printed = in_namespace(&std::env::current_exe().unwrap(), &["--exact", test]).unwrap();
         assert!(printed.contains("1 passed"), "{printed}");
     }

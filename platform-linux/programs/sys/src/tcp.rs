@@ -50,7 +50,7 @@ impl Connection {
         Ok(all.into_iter().map(|(connection, _)| connection).collect())
     }
 
-    /// Each connection with its [owner](Self::owner).
+    /// Each connection with its owner.
     pub fn all_with_owners() -> io::Result<Vec<(Self, Option<u32>)>> {
         let mut all = Vec::new();
         for family in [AddressFamily::INET, AddressFamily::INET6] {

@@ -1,5 +1,5 @@
 //! One node with two lanes, and its sessions (S6, S8). The steps follow `core/src/store/client.rs`
-//! and `core/src/store/data/decide.rs`.
+//! and `core/src/store/data/decide/mod.rs`.
 //!
 //! Each new leader admits the node, also after an eviction. So the world covers a lost block of the client
 //! table, and an old table. Only the newest leader changes the store and acknowledges requests, but a

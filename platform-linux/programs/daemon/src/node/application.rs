@@ -39,7 +39,7 @@ impl OwnApplication {
         // The server borrows the application for `'static`, so it is leaked.
         let guarded = Box::leak(Box::new(Guarded {
             application,
-            client_hosts: ClientHosts::new(),
+            client_hosts: ClientHosts::default(),
         }));
         Self {
             spec,

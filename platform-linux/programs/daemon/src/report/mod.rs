@@ -1,5 +1,5 @@
 //! Publishes a node's events: as text or JSON log lines, as Prometheus metrics, and to systemd.
-//! The event loop passes each event to [`Reporter`]. File and log I/O happens on other threads, because a
+//! The event loop passes each event to `Reporter`. File and log I/O happens on other threads, because a
 //! leader that stalls is fenced.
 
 mod describe;

@@ -141,7 +141,7 @@ impl Location {
         configured.find(|mount| self.is_below_unmounted(&mount.directory))
     }
 
-    /// Refuses a path with a [`missing_mount`](Self::missing_mount).
+    /// Refuses a path with a `missing_mount`.
     pub fn require_configured_mount(&self) -> Result<()> {
         let Some(mount) = self.missing_mount() else {
             return Ok(());

@@ -6,7 +6,7 @@
 //! checkpoints.
 //!
 //! A layout change also *closes* the label, the block that holds the layout. No leader uses a closed store,
-//! and the next commit reopens it. [`LockedVolume`] has the write order.
+//! and the next commit reopens it. `LockedVolume` has the write order.
 //!
 //! # Steps
 //!

@@ -6,7 +6,7 @@
 //! reach zero.
 //!
 //! A read overtakes a write with a lower priority, so this check misses such a write. For the program's
-//! own files, `program::namespace::release_devices` detects it.
+//! own files, `ostrakon_supervisor::namespace::release_devices` detects it.
 //!
 //! No counter includes a request that awaits a retry after a SCSI busy status. But each attempt counts as
 //! an error, so the error counter must also stop rising.
