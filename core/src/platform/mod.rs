@@ -59,6 +59,7 @@ pub(crate) mod fence;
 pub mod handover;
 pub(crate) mod leadership;
 pub(crate) mod logging;
+#[cfg(feature = "client")]
 pub(crate) mod net;
 pub mod read_mark;
 pub(crate) mod request_ids;
