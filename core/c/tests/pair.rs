@@ -139,7 +139,7 @@ fn fails_over_on_fram(firmware: &Path) {
     ostrakon_harness::settings::fram::play(tempfile::tempdir().unwrap().path(), &board).unwrap();
 }
 
-/// The most stack that one function of a program takes for itself. The swap guard's late probe is left out,
+/// The most stack that one function of a program takes for itself. The swap guard's late check is left out,
 /// because it saves a block there on purpose.
 fn largest_frame_bytes(program: &Path) -> u32 {
     let code = succeed(Command::new("arm-none-eabi-objdump").arg("-d").arg(program));
@@ -149,7 +149,7 @@ fn largest_frame_bytes(program: &Path) -> u32 {
             function
                 .lines()
                 .next()
-                .is_some_and(|name| !name.contains("probe_with_stack"))
+                .is_some_and(|name| !name.contains("volume_check_with_stack"))
         })
         .flat_map(str::lines)
         .filter(|line| line.contains("\tsub"))
