@@ -38,16 +38,17 @@ pub fn check_client_disks(
 
 fn accepted_hazards() -> io::Result<Vec<Hazard>> {
     let names = std::env::var(ACCEPT_VARIABLE).unwrap_or_default();
-    let parse = |name| {
-        Hazard::from_str(name, false).map_err(|_| {
-            let why = format!("{ACCEPT_VARIABLE}: found {name:?}, expected a name from docs/hazards.md");
-            io::Error::new(io::ErrorKind::InvalidInput, why)
-        })
-    };
     names
         .split(',')
         .map(str::trim)
         .filter(|name| !name.is_empty())
-        .map(parse)
+        .map(parse_hazard)
         .collect()
+}
+
+fn parse_hazard(name: &str) -> io::Result<Hazard> {
+    Hazard::from_str(name, false).map_err(|_| {
+        let why = format!("{ACCEPT_VARIABLE}: found {name:?}, expected a name from docs/hazards.md");
+        io::Error::new(io::ErrorKind::InvalidInput, why)
+    })
 }

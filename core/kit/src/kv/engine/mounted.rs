@@ -41,7 +41,7 @@ impl MountedVolume {
         }
     }
 
-    /// Each mount sets the deadline anew.
+    /// The deadline is a placeholder, which each mount replaces.
     pub(super) const fn to_follow(id: VolumeId, obstacle: Error) -> Self {
         Self {
             follows_by: Some(Instant::NEVER),

@@ -98,7 +98,8 @@ fn describe_data(volume: &Volume, facts: &mut Facts) {
 
     let survey = Survey::scan(&source, Scope::Everything, &mut |_, _| {}).unwrap();
     let draft = Draft::build(&mut source, &survey).unwrap();
-    let (mut keys, mut sum) = (0, 0);
+    let mut keys = 0;
+    let mut sum = 0;
     let add = |item: &Item<'_>, value: &[u8]| -> Result<(), StoreError> {
         let numbers = [item.created, item.modified, item.version, item.lease.0].map(u64::to_le_bytes);
         keys += 1;

@@ -95,6 +95,7 @@ pub(super) fn run(row: &Row, samples: u64) {
             count += 1;
         }
     }
+    assert!(count > 0, "the command has made no write that the hook has seen");
     eprintln!("{PASSED} {count} interruptions in {} steps", steps.len());
 }
 

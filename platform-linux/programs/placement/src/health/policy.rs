@@ -225,17 +225,17 @@ mod tests {
 
             assert_eq!(decided(|_| {}), expected, "{facts:?}");
             assert_eq!(
-                decided(|it| it.disk_may_be_clone = true),
+                decided(|facts| facts.disk_may_be_clone = true),
                 (Unwilling, expected.1),
                 "{facts:?}"
             );
             assert_eq!(
-                decided(|it| it.lacks_application = true),
+                decided(|facts| facts.lacks_application = true),
                 (expected.0, false),
                 "{facts:?}"
             );
             assert_eq!(
-                decided(|it| it.must_hand_back = true),
+                decided(|facts| facts.must_hand_back = true),
                 (expected.0, false),
                 "{facts:?}"
             );
