@@ -155,7 +155,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 #define OSTRAKON_VERSION_MAJOR 0
 
 // See `OSTRAKON_VERSION_MAJOR`.
-#define OSTRAKON_VERSION_MINOR 10
+#define OSTRAKON_VERSION_MINOR 11
 
 // See `OSTRAKON_VERSION_MAJOR`.
 #define OSTRAKON_VERSION_PATCH 0

@@ -107,7 +107,7 @@ use ostrakon_core::bounds;
 pub const OSTRAKON_VERSION_MAJOR: u32 = 0;
 
 /// See `OSTRAKON_VERSION_MAJOR`.
-pub const OSTRAKON_VERSION_MINOR: u32 = 10;
+pub const OSTRAKON_VERSION_MINOR: u32 = 11;
 
 /// See `OSTRAKON_VERSION_MAJOR`.
 pub const OSTRAKON_VERSION_PATCH: u32 = 0;
