@@ -10,6 +10,8 @@ mod hosts;
 mod share;
 #[path = "lifecycle/shared_fence.rs"]
 mod shared_fence;
+#[path = "lifecycle/stored.rs"]
+mod stored;
 
 use std::fs;
 use std::io::{PipeWriter, Write};

@@ -6,6 +6,7 @@ use std::slice;
 
 use ostrakon_c::ostrakon_kit_error as Kit;
 use ostrakon_c::*;
+use ostrakon_harness::released::stored;
 
 use crate::rig::{Controller, Kind, Pair, hardware};
 
@@ -240,13 +241,8 @@ fn reset_pins(wire: &ResetWire) -> ostrakon_pins {
 fn chip_of_layout_1_is_converted_only_while_the_peer_is_in_reset() {
     const LAST_LABEL_VERSION: usize = 32_752;
     let mut pair = blank_pair();
-    for line in include_str!("../../../kit/tests/shared_memory/layout-1.txt").lines() {
-        let (offset, hex) = line.split_once(' ').unwrap();
-        for (at, digits) in (offset.parse::<usize>().unwrap()..).zip(hex.as_bytes().chunks(2)) {
-            pair.world.disk.borrow_mut()[at] =
-                u8::from_str_radix(str::from_utf8(digits).unwrap(), 16).unwrap();
-        }
-    }
+    let chip = stored("c0e7558b/fram.img").unwrap();
+    pair.world.disk.borrow_mut()[..chip.len()].copy_from_slice(&chip);
 
     let wire = ResetWire::default();
     let mut buffer = [0_u8; OSTRAKON_CONVERT_BUFFER_BYTES];

@@ -7,13 +7,14 @@ use std::task::{Context, Waker};
 use embassy_futures::{block_on, yield_now};
 use ostrakon_core::{DiskError, Duration};
 use ostrakon_fakes::fence_param;
+use ostrakon_harness::released::stored;
 use ostrakon_kit::pins::ResetPeer;
 use ostrakon_kit::shared_memory::{Area, AsyncSharedMemory, Error, convert_area, convert_area_async};
 use ostrakon_seeds::Scale;
 
 use crate::chip::{AsyncChip, CHIP_BYTES, Chip, Node, RANGE, label};
 use crate::flips::{area, flips, record};
-use crate::format::{LAYOUT_1, golden, transfer};
+use crate::format::{LAYOUT_1, transfer};
 use crate::settings::{COPIES, HEADERS, OLD_COPIES, OLD_HEADERS};
 
 #[derive(Default)]
@@ -104,7 +105,7 @@ fn released_chip_keeps_its_leader_and_its_settings() {
             .collect::<Vec<_>>()
     };
     for is_async in [false, true] {
-        let chip = Chip::with(golden(LAYOUT_1));
+        let chip = Chip::with(stored(LAYOUT_1).unwrap());
         let before = blocks(&chip);
         let peer = Peer::default();
         let converted = if is_async {

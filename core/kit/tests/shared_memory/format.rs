@@ -8,6 +8,7 @@ use ostrakon_core::{
     BlockNo, Config, DiskError, DiskOutcome, DiskRequest, Duration, Event, Fault, Instant, IoId,
 };
 use ostrakon_fakes::{MockBoard, VirtualClock, fence_param};
+use ostrakon_harness::released::stored;
 use ostrakon_kit::shared_memory::{AREA_BYTES_MIN, Area, Error};
 use ostrakon_kit::{Disk, Kit};
 
@@ -414,25 +415,15 @@ fn dead_bus_does_not_look_like_a_new_volume() {
     }
 }
 
-// Each layout on a chip of zeros: a line has an offset and bytes. Never change these files.
-pub(crate) const LAYOUT_1: &str = include_str!("layout-1.txt");
-const LAYOUT_2: &str = include_str!("layout-2.txt");
-const LAYOUT_3: &str = include_str!("layout-3.txt");
-
-pub(crate) fn golden(image: &str) -> Vec<u8> {
-    let mut chip: Vec<u8> = vec![0; CHIP_BYTES as usize];
-    for (offset, hex) in image.lines().filter_map(|line| line.split_once(' ')) {
-        for (at, digits) in (offset.parse::<usize>().unwrap()..).zip(hex.as_bytes().chunks(2)) {
-            chip[at] = u8::from_str_radix(str::from_utf8(digits).unwrap(), 16).unwrap();
-        }
-    }
-    chip
-}
+// The stored image of each layout, on a chip of zeros.
+pub(crate) const LAYOUT_1: &str = "c0e7558b/fram.img";
+const LAYOUT_2: &str = "0.10.0/fram.img";
+const LAYOUT_3: &str = "0.11.0/fram.img";
 
 #[test]
 fn chip_of_each_layout_keeps_its_leader_and_its_settings() {
     for image in [LAYOUT_1, LAYOUT_2, LAYOUT_3] {
-        let mut node = Node::leader(&Chip::with(golden(image)), 2);
+        let mut node = Node::leader(&Chip::with(stored(image).unwrap()), 2);
         assert_eq!(node.kit.board().fenced, [fence_param(1)]);
         assert_eq!(node.load(), Ok(Some(b"fan=70".to_vec())));
     }
@@ -445,7 +436,7 @@ fn chip_of_layout_1_stays_in_it() {
     let chip = Chip::of_layout_1(&RANGE);
     Node::leader(&chip, 1).save(b"fan=70").unwrap();
     for range in [0..AREA_START + LABEL_BYTES, OLD_COPIES[0]..AREA_END] {
-        assert!(chip.bytes()[range.clone()] == golden(LAYOUT_1)[range]);
+        assert!(chip.bytes()[range.clone()] == stored(LAYOUT_1).unwrap()[range]);
     }
 }
 
@@ -458,7 +449,7 @@ fn blank_chip_gets_layout_3() {
         LABELS[0]..COPIES[0] + 4_048,
         COPIES[1]..AREA_END,
     ] {
-        assert!(chip.bytes()[range.clone()] == golden(LAYOUT_3)[range]);
+        assert!(chip.bytes()[range.clone()] == stored(LAYOUT_3).unwrap()[range]);
     }
 }
 

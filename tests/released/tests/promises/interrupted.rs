@@ -1,4 +1,4 @@
-//! What the killed commands of release 0.10.0 have left, as `stored/make-interrupted.sh` records it.
+//! What killed commands and voters have left, as `stored/make-interrupted.sh` and `make-resync.sh` record it.
 
 use std::fs;
 
@@ -6,6 +6,7 @@ use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::released::stored;
 use ostrakon_released::Trial;
+use serde_json::Value;
 
 fn assert_fails(trial: &Trial, line: &str, code: i32, cause: &str) {
     let output = trial.command(line).output().unwrap();
@@ -70,5 +71,32 @@ fn witness_without_an_id_is_no_volume_until_convert_is_rerun() -> Result<()> {
         "mount IMAGE --json --copy copy --seat 1 --server-addr {addr} --copy-addr {copy_addr}"
     )))?;
     super::stored::assert_keys_and_history(&trial, "0.4.0");
+    Ok(())
+}
+
+#[test]
+fn half_resynced_replica_gets_its_keys_back_from_its_undo_file() -> Result<()> {
+    const PROMOTE: &str = "mirror promote IMAGE --copy copy --accept-loss";
+
+    let mut trial = Trial::of_stored(binary_under_test(), "0.11.0/resync-witness.img")?;
+    trial.write("copy", stored("0.11.0/resync-copy2.img")?)?;
+    assert_fails(&trial, PROMOTE, 3, "undo file");
+
+    trial.write("copy.undo", stored("0.11.0/resync-copy2.img.undo")?)?;
+    trial.run(PROMOTE)?;
+
+    let [addr, copy_addr] = [trial.cluster.free_addr()?, trial.cluster.free_addr()?];
+    trial.start(trial.command(&format!(
+        "mount IMAGE --json --copy copy --seat 2 --server-addr {addr} --copy-addr {copy_addr}"
+    )))?;
+    let expected: Vec<String> = (100..300).map(|key| format!("paired-{key:02000}")).collect();
+    let listed = trial.run("kv get IMAGE k/ --prefix --json")?;
+    let lines = listed
+        .lines()
+        .map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let found: Vec<String> = lines
+        .filter_map(|line| Some(line["value"].as_str()?.to_owned()))
+        .collect();
+    assert!(found == expected);
     Ok(())
 }
