@@ -5,8 +5,8 @@ set -eu
 [ -n "${OWN_MOUNTS:-}" ] || OWN_MOUNTS=yes exec unshare --mount --uts "$0" "$@"
 mkdir -p "$1"
 folder=$(readlink -f "$1")
-ostrakon=$2
-extents=$3
+ostrakon=$(readlink -f "$2")
+extents=$(readlink -f "$3")
 scratch=$(mktemp -d -p /var/tmp)
 cd "$scratch"
 export OSTRAKON_RUNTIME_DIR=$scratch OSTRAKON_STATE_DIR=$scratch
@@ -26,12 +26,14 @@ hostname writer
 voter=$!
 
 # The data disk poses as NVMe over TCP, whose writes can land for about 5 s with these timeouts.
-mkdir -p nvme0n1/{device,queue} numbers
+mkdir -p nvme0n1/{device,queue} numbers names
 for pair in device/transport=tcp device/kato=1 queue/io_timeout=1000 'queue/write_cache=write through'; do
     echo "${pair#*=}" >"nvme0n1/${pair%%=*}"
 done
 ln -s "$PWD/nvme0n1" "numbers/$(cat "/sys/block/${disk#/dev/}/dev")"
+ln -s "$PWD/nvme0n1" names/
 mount --bind numbers /sys/dev/block
+mount --bind names /sys/class/block
 
 # A lone voter fences nobody, so the frozen client stays in quarantine.
 mkfifo lines

@@ -5,7 +5,7 @@ set -eu
 [ -n "${OWN_MOUNTS:-}" ] || OWN_MOUNTS=yes exec unshare --map-root-user --mount --uts "$0" "$@"
 mkdir -p "$1"
 folder=$(readlink -f "$1")
-ostrakon=$2
+ostrakon=$(readlink -f "$2")
 scratch=$(mktemp -d -p /var/tmp)
 cd "$scratch"
 export OSTRAKON_RUNTIME_DIR=$scratch OSTRAKON_STATE_DIR=$scratch
@@ -26,7 +26,7 @@ put_all() {
 voter 1
 put_all paired
 voter 2
-until "$ostrakon" status witness.img --require-successor >/dev/null; do sleep 1; done
+timeout 60 sh -c 'until "$0" status witness.img --require-successor >/dev/null; do sleep 1; done' "$ostrakon"
 kill $!
 wait $!
 
@@ -37,9 +37,10 @@ for round in 1 2; do
     sleep 6
 done
 
-# A slow disk leaves time for the kill.
+# A slow disk leaves time for the kill, once half of the old values are overwritten.
+half=$(($(grep -ao paired- copy2.img | wc -l) / 2))
 voter 2 --io-delay-ms 100
-timeout 30 sh -c 'until [ "$(grep -ao paired- copy2.img | wc -l)" -lt 300 ]; do sleep 0.02; done'
+timeout 30 sh -c 'until [ "$(grep -ao paired- copy2.img | wc -l)" -lt "$0" ]; do sleep 0.02; done' $half
 kill -STOP $(jobs -p)
 kill -9 $(jobs -p)
 wait
