@@ -97,6 +97,10 @@ fn half_resynced_replica_gets_its_keys_back_from_its_undo_file() -> Result<()> {
     let found: Vec<String> = lines
         .filter_map(|line| Some(line["value"].as_str()?.to_owned()))
         .collect();
-    assert!(found == expected);
+    let first_difference = found
+        .iter()
+        .zip(&expected)
+        .position(|(found, expected)| found != expected);
+    assert_eq!((found.len(), first_difference), (expected.len(), None));
     Ok(())
 }
