@@ -241,8 +241,8 @@ fn reset_pins(wire: &ResetWire) -> ostrakon_pins {
 fn chip_of_layout_1_is_converted_only_while_the_peer_is_in_reset() {
     const LAST_LABEL_VERSION: usize = 32_752;
     let mut pair = blank_pair();
-    let chip = stored("c0e7558b/fram.img").unwrap();
-    pair.world.disk.borrow_mut()[..chip.len()].copy_from_slice(&chip);
+    let image = stored("c0e7558b/fram.img").unwrap();
+    pair.world.disk.borrow_mut()[..image.len()].copy_from_slice(&image);
 
     let wire = ResetWire::default();
     let mut buffer = [0_u8; OSTRAKON_CONVERT_BUFFER_BYTES];
