@@ -144,7 +144,7 @@ const STEPS: &[Step] = &[
         name: "test",
         lane: Lane::Main,
         about: "every test of `cargo xtask test --all` passes with small searches, and the simulator and the model checker find nothing",
-        run: || tests_and_searches(Extent::Merge, &MERGE_MODEL_ARGUMENTS),
+        run: || tests_and_searches(Extent::Merge, &MERGE_SEARCHES),
     },
     Step {
         name: "arm",
@@ -168,17 +168,29 @@ const STEPS: &[Step] = &[
         name: "searches",
         lane: Lane::Release,
         about: "the step `test`, with each search at its full size",
-        run: || tests_and_searches(Extent::All, &[]),
+        run: || tests_and_searches(Extent::All, &RELEASE_SEARCHES),
     },
 ];
 
-/// Arguments of the simulator in CI. The seeds are fixed, so a failure never depends on luck.
-/// Longer runs are started by hand.
-const SIM_ARGUMENTS: [&str; 4] = ["--seed", "1", "--runs", "1000"];
-const HALF_DEAD_ARGUMENTS: [&str; 5] = ["--half-dead", "--seed", "1", "--runs", "300"];
+/// The sizes of the searches that run beside the tests. Their seeds are fixed, so a failure never depends on luck.
+struct SearchSizes {
+    simulator_runs: &'static str,
+    half_dead_runs: &'static str,
+    model_arguments: &'static [&'static str],
+}
 
-/// This bounds the larger worlds, which take most of the model checker's time.
-const MERGE_MODEL_ARGUMENTS: [&str; 2] = ["--states", "1000000"];
+const MERGE_SEARCHES: SearchSizes = SearchSizes {
+    simulator_runs: "300",
+    half_dead_runs: "100",
+    // This bounds the larger worlds, which take most of the model checker's time.
+    model_arguments: &["--states", "1000000"],
+};
+
+const RELEASE_SEARCHES: SearchSizes = SearchSizes {
+    simulator_runs: "1000",
+    half_dead_runs: "300",
+    model_arguments: &[],
+};
 
 /// A user of the crate etcd-client. It is a separate cargo workspace.
 const ETCD_CLIENT: &str = "tests/etcd/client";
@@ -322,15 +334,17 @@ fn demos() -> Result<Vec<String>> {
 }
 
 /// The tests mostly wait, so the searches run in parallel, at the lowest priority.
-fn tests_and_searches(extent: Extent, model_arguments: &[&str]) -> Result<Vec<String>> {
+fn tests_and_searches(extent: Extent, sizes: &SearchSizes) -> Result<Vec<String>> {
     // Reuse the test build: nothing else is compiled, and assertions are enabled.
     succeed(&mut cargo("test --workspace --no-run --quiet"))?;
 
     let programs = target_dir().join("debug");
+    let simulator = ["--seed", "1", "--runs", sizes.simulator_runs];
+    let half_dead = ["--half-dead", "--seed", "1", "--runs", sizes.half_dead_runs];
     let searches = [
-        (programs.join("sim"), &SIM_ARGUMENTS[..]),
-        (programs.join("sim"), &HALF_DEAD_ARGUMENTS),
-        (programs.join("model"), model_arguments),
+        (programs.join("sim"), &simulator[..]),
+        (programs.join("sim"), &half_dead),
+        (programs.join("model"), sizes.model_arguments),
     ];
     let search = |(program, arguments): &(PathBuf, &[&str])| succeed(Command::new(program).args(*arguments));
     let (tested, searched) = with_background(|| test::run(extent), || searches.iter().try_for_each(search));
