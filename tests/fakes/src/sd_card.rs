@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::mem::take;
 use std::rc::Rc;
 
+use crc::{CRC_7_MMC, CRC_16_XMODEM, Crc};
 use ostrakon_core::{Duration, Instant};
 use ostrakon_kit::Clock;
 use ostrakon_kit::embedded_hal::delay::DelayNs;
@@ -26,6 +27,9 @@ const ECC_FAILED: u8 = 0x10;
 const ILLEGAL_COMMAND: u8 = 0x04;
 const COMMAND_CRC_ERROR: u8 = 0x08;
 const INITIALIZATION_TIME: Duration = Duration::from_millis(200);
+
+static COMMAND_CRC: Crc<u8> = Crc::<u8>::new(&CRC_7_MMC);
+static DATA_CRC: Crc<u16> = Crc::<u16>::new(&CRC_16_XMODEM);
 
 #[derive(Clone, Copy, Default)]
 enum Mode {
@@ -82,21 +86,9 @@ pub struct State {
 #[derive(Clone)]
 pub struct SpiCard(pub RamDisk, pub Rc<RefCell<State>>);
 
-/// A CRC of `width` bits with an initial value of zero.
-fn crc(bytes: &[u8], width: u32, polynomial: u32) -> u32 {
-    let mut sum: u32 = 0;
-    for byte in bytes {
-        for bit in (0..8).rev() {
-            let feedback = (sum >> (width - 1) ^ u32::from(byte >> bit)) & 1;
-            sum = sum << 1 ^ (feedback * polynomial);
-        }
-    }
-    sum & ((1 << width) - 1)
-}
-
 impl State {
     fn reply_with_data(&mut self, data: &[u8]) {
-        let sum = crc(data, 16, 0x1021) as u16 ^ u16::from(take(&mut self.corrupts_next_read));
+        let sum = DATA_CRC.checksum(data) ^ u16::from(take(&mut self.corrupts_next_read));
         self.replies
             .extend([&[IDLE_BYTE, SINGLE_TOKEN], data, &sum.to_be_bytes()].concat());
     }
@@ -124,7 +116,7 @@ impl State {
         }
 
         let is_corrupt =
-            take(&mut self.corrupts_next_command) || crc(&command[..5], 7, 0x09) as u8 != sum >> 1;
+            take(&mut self.corrupts_next_command) || COMMAND_CRC.checksum(&command[..5]) != sum >> 1;
         let error = if self.checks_crc && is_corrupt {
             COMMAND_CRC_ERROR
         } else {
@@ -141,7 +133,7 @@ impl State {
                 // Version 2 of the CSD register counts in units of 512 KiB.
                 let mut csd: [u8; 16] = [0; _];
                 (csd[0], csd[5], csd[9]) = (0x40, 0x09, (flash.len() >> 19) as u8 - 1);
-                csd[15] = (crc(&csd[..15], 7, 0x09) as u8) << 1 | 1;
+                csd[15] = COMMAND_CRC.checksum(&csd[..15]) << 1 | 1;
                 self.reply_with_data(&csd);
             }
             13 => self
@@ -172,7 +164,7 @@ impl State {
             let token = self.received[0];
             if self.received.len() == 1 + SECTOR + 2 {
                 let (data, sum) = self.received[1..].split_at(SECTOR);
-                if self.checks_crc && (crc(data, 16, 0x1021) as u16).to_be_bytes() != sum {
+                if self.checks_crc && DATA_CRC.checksum(data).to_be_bytes() != sum {
                     self.replies.push_back(DATA_CRC_ERROR);
                 } else {
                     self.buffered.push((sector, data.into()));
