@@ -40,12 +40,21 @@ pub(crate) fn command(arguments: &[&str]) -> Result<()> {
     run(seed)
 }
 
-/// The CI step. Returns what is missing for it.
+/// The step `pico-lint`. Returns what is missing for it.
+pub(crate) fn lint() -> Result<Vec<String>> {
+    succeed(&mut project_cargo("fmt --check"))?;
+
+    let missing = without_target(TARGET)?;
+    if missing.is_none() {
+        succeed(&mut project_cargo("clippy --release --locked -- -D warnings"))?;
+    }
+    Ok(missing.into_iter().collect())
+}
+
+/// The step `pico`. Returns what is missing for it.
 pub(crate) fn check() -> Result<Vec<String>> {
     let missing = missing_tools()?;
     if missing.is_empty() {
-        succeed(&mut project_cargo("fmt --check"))?;
-        succeed(&mut project_cargo("clippy --release --locked -- -D warnings"))?;
         run(DEFAULT_SEED)?;
     }
     Ok(missing)

@@ -117,12 +117,6 @@ const STEPS: &[Step] = &[
         run: clippy,
     },
     Step {
-        name: "doc",
-        lane: Lane::Lints,
-        about: "the documentation builds without a warning and has no broken link",
-        run: || all(cargo_for_checks("doc --workspace --no-deps").env("RUSTDOCFLAGS", "-Dwarnings")),
-    },
-    Step {
         name: "api",
         lane: Lane::Builds,
         about: "the previous release's examples, and the Rust and C blocks of its documentation, compile",
@@ -135,16 +129,28 @@ const STEPS: &[Step] = &[
         run: || with_skips(&mut program("release", &["guides"])?),
     },
     Step {
-        name: "pico",
+        name: "pico-lint",
         lane: Lane::Builds,
-        about: "the Pico example passes clippy, fits its flash budget, and fails over on two emulated boards",
-        run: crate::pico::check,
+        about: "the Pico example is formatted, and passes clippy",
+        run: crate::pico::lint,
     },
     Step {
         name: "test",
         lane: Lane::Main,
-        about: "every test of `cargo xtask test --all` passes with small searches, and the simulator and the model checker find nothing",
+        about: "`cargo xtask test` and the cluster tests that need --all pass, and the simulator and the model checker find nothing",
         run: || tests_and_searches(Extent::Merge, &MERGE_SEARCHES),
+    },
+    Step {
+        name: "doc",
+        lane: Lane::Release,
+        about: "the documentation builds without a warning and has no broken link",
+        run: || all(cargo_for_checks("doc --workspace --no-deps").env("RUSTDOCFLAGS", "-Dwarnings")),
+    },
+    Step {
+        name: "pico",
+        lane: Lane::Release,
+        about: "the Pico example fits its flash budget, and fails over on two emulated boards",
+        run: crate::pico::check,
     },
     Step {
         name: "arm",
@@ -167,7 +173,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "searches",
         lane: Lane::Release,
-        about: "the step `test`, with each search at its full size",
+        about: "every test of `cargo xtask test --all` passes, and each search has its full size",
         run: || tests_and_searches(Extent::All, &RELEASE_SEARCHES),
     },
 ];

@@ -38,7 +38,7 @@ const INCLUDE_IGNORED: &str = "--include-ignored";
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extent {
     Quick,
-    /// Every test, with the small searches of `Quick`.
+    /// `Quick`, and each test that waits for real processes: slow, timed or as root.
     Merge,
     All,
 }

@@ -62,19 +62,10 @@ const TIMED_MODULE: &str = "timed::";
 /// In any suite, the tests in a module of this name run only with `--all`. They keep their class.
 const SLOW_MODULE: &str = "slow::";
 
-/// The suites whose searches take minutes at their default size, by name prefix.
-const WITH_LONG_SEARCHES: [&str; 5] = [
-    "core/kit: adapters",
-    "core/kit: shared_memory",
-    "platform-linux/programs/",
-    "tests/clusters: plain",
-    "tests/simulator:",
-];
-
 const SCALE_VARIABLE: &str = "OSTRAKON_SCALE";
 
-/// Their scale without `--all`, unless the user sets one. A simulator scenario then runs three seeds and two
-/// power cuts.
+/// The scale of each search without `--all`, unless the user sets one. A simulator scenario then runs three
+/// seeds and two power cuts.
 const QUICK_SCALE: &str = "0.25";
 
 impl Class {
@@ -193,13 +184,16 @@ impl Suite {
 
     /// The part of this suite that `extent` runs, if any.
     pub(super) fn select(&self, extent: Extent) -> Option<Self> {
-        match extent {
-            Extent::Quick if self.class.needs_all() => None,
-            Extent::Quick if self.program.is_some() => Some(Self {
+        match (extent, self.class) {
+            (Extent::Quick, class) if class.needs_all() => None,
+            (Extent::Merge, Class::Compiling) => None,
+            // Their slow tests mostly wait, which costs a merge little.
+            (Extent::Merge, Class::Plain | Class::Root | Class::Timed) => Some(self.clone()),
+            (Extent::Quick | Extent::Merge, _) if self.program.is_some() => Some(Self {
                 filter: &["--skip", TIMED_MODULE, "--skip", SLOW_MODULE],
                 ..self.clone()
             }),
-            Extent::Quick | Extent::Merge | Extent::All => Some(self.clone()),
+            (Extent::Quick | Extent::Merge | Extent::All, _) => Some(self.clone()),
         }
     }
 
@@ -258,12 +252,7 @@ impl Suite {
         let mut command = self.command();
         // The filter selects the tests, and those that lack root or a tool are counted as skipped.
         command.arg(INCLUDE_IGNORED);
-        if extent != Extent::All
-            && WITH_LONG_SEARCHES
-                .iter()
-                .any(|start| self.name.starts_with(start))
-            && std::env::var_os(SCALE_VARIABLE).is_none()
-        {
+        if extent != Extent::All && std::env::var_os(SCALE_VARIABLE).is_none() {
             command.env(SCALE_VARIABLE, QUICK_SCALE);
         }
         command.args(
@@ -337,18 +326,34 @@ mod tests {
         );
     }
 
+    /// How many of this program's tests a run omits, if they are in `class`.
+    fn left_out(extent: Extent, class: Class) -> usize {
+        let manifest = workspace().join("Cargo.toml");
+        let suite = Suite {
+            class,
+            ..Suite::new(&manifest, "own", "--lib", std::env::current_exe().ok())
+        };
+        suite.count_left_out(suite.select(extent).as_ref()).unwrap()
+    }
+
+    #[test]
+    fn merge_omits_slow_tests_that_compute_and_keeps_those_that_wait() {
+        assert_eq!(left_out(Extent::Quick, Class::Plain), 1);
+        assert_eq!(left_out(Extent::Merge, Class::Simulating), 1);
+        for class in [Class::Plain, Class::Root, Class::Timed] {
+            assert_eq!(left_out(Extent::Merge, class), 0);
+        }
+    }
+
     mod slow {
         use super::*;
 
-        /// This test is its own fixture: the only one of this program in a `slow` module.
+        /// Also the fixture of the test above: the only one of this program in a `slow` module.
         #[test]
         #[ignore = "slow"]
-        fn slow_test_counts_as_omitted_in_quick_run() {
-            let manifest = workspace().join("Cargo.toml");
-            let suite = Suite::new(&manifest, "own", "--lib", std::env::current_exe().ok());
-            for (extent, expected) in [(Extent::Quick, 1), (Extent::Merge, 0), (Extent::All, 0)] {
-                let selected = suite.select(extent);
-                assert_eq!(suite.count_left_out(selected.as_ref()).unwrap(), expected);
+        fn full_run_omits_no_test() {
+            for (_, class) in CLASSES {
+                assert_eq!(left_out(Extent::All, class), 0);
             }
         }
     }
