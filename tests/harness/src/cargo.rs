@@ -49,17 +49,23 @@ pub fn cargo(arguments: &str) -> Command {
 /// features that they have in the tests, and are not built twice.
 pub fn build(name: &str, release: bool) -> Result<PathBuf> {
     let option = if release { "--release" } else { TEST_HOOKS };
-    build_with_option(name, option)
+    build_with_options(name, &[option])
 }
 
 /// Builds `ostrakon` without the dependencies of the etcd gateway, which shortens a first build.
+/// Its other crates have the features that they have in the tests.
 pub fn build_without_gateway() -> Result<PathBuf> {
-    build_with_option("ostrakon", "--no-default-features")
+    let options = [
+        "--no-default-features",
+        "--features=ostrakon-host/ring",
+        TEST_HOOKS,
+    ];
+    build_with_options("ostrakon", &options)
 }
 
-fn build_with_option(name: &str, option: &str) -> Result<PathBuf> {
+fn build_with_options(name: &str, options: &[&str]) -> Result<PathBuf> {
     let mut command = cargo("build --workspace --message-format=json-render-diagnostics --bin");
-    command.arg(name).arg(option);
+    command.arg(name).args(options);
     let program = output(command.stderr(Stdio::inherit()))?
         .lines()
         .find_map(|line| {
