@@ -27,11 +27,11 @@ struct Options {
 
 #[derive(Clone, Copy, ValueEnum, Debug)]
 enum Check {
-    /// The previous release's examples, and the Rust and C blocks of its documentation, compile. CI runs this one
+    /// The previous release's examples, and the Rust and C blocks of its documentation, compile
     Api,
-    /// The format commands of the previous release's guides make volumes that its firmware leads. CI runs this one too
+    /// The format commands of the previous release's guides make volumes that its firmware leads
     Guides,
-    /// cargo xtask ci --for-release: Arm, big-endian, the safety rules one by one, and each search at its full size
+    /// cargo xtask ci --for-release: rustdoc, the Pico, Arm, big-endian, each safety rule, and every test at its full size
     Ci,
     /// cargo xtask book: the manual builds as HTML, and its links work. Needs mdBook
     Book,

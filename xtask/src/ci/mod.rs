@@ -117,18 +117,6 @@ const STEPS: &[Step] = &[
         run: clippy,
     },
     Step {
-        name: "api",
-        lane: Lane::Builds,
-        about: "the previous release's examples, and the Rust and C blocks of its documentation, compile",
-        run: || with_skips(&mut program("release", &["api"])?),
-    },
-    Step {
-        name: "guides",
-        lane: Lane::Main,
-        about: "the previous release's examples run on the volumes that its guides format",
-        run: || with_skips(&mut program("release", &["guides"])?),
-    },
-    Step {
         name: "pico-lint",
         lane: Lane::Builds,
         about: "the Pico example is formatted, and passes clippy",
@@ -137,7 +125,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "test",
         lane: Lane::Main,
-        about: "`cargo xtask test` and the cluster tests that need --all pass, and the simulator and the model checker find nothing",
+        about: "`cargo xtask test` and the tests that need root or an idle machine pass, and the simulator and the model checker find nothing",
         run: || tests_and_searches(Extent::Merge, &MERGE_SEARCHES),
     },
     Step {

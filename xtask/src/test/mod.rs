@@ -38,7 +38,7 @@ const INCLUDE_IGNORED: &str = "--include-ignored";
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extent {
     Quick,
-    /// `Quick`, and each test that waits for real processes: slow, timed or as root.
+    /// `Quick`, and the tests that need root or an idle machine.
     Merge,
     All,
 }

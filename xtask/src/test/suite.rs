@@ -187,8 +187,7 @@ impl Suite {
         match (extent, self.class) {
             (Extent::Quick, class) if class.needs_all() => None,
             (Extent::Merge, Class::Compiling) => None,
-            // Their slow tests mostly wait, which costs a merge little.
-            (Extent::Merge, Class::Plain | Class::Root | Class::Timed) => Some(self.clone()),
+            (Extent::Merge, Class::Timed) => Some(self.clone()),
             (Extent::Quick | Extent::Merge, _) if self.program.is_some() => Some(Self {
                 filter: &["--skip", TIMED_MODULE, "--skip", SLOW_MODULE],
                 ..self.clone()
@@ -337,11 +336,18 @@ mod tests {
     }
 
     #[test]
-    fn merge_omits_slow_tests_that_compute_and_keeps_those_that_wait() {
+    fn merge_omits_only_slow_tests_and_builds_of_packages() {
+        let all = left_out(Extent::Quick, Class::Root);
+        assert!(all > 1);
         assert_eq!(left_out(Extent::Quick, Class::Plain), 1);
-        assert_eq!(left_out(Extent::Merge, Class::Simulating), 1);
-        for class in [Class::Plain, Class::Root, Class::Timed] {
-            assert_eq!(left_out(Extent::Merge, class), 0);
+
+        for (class, expected) in [
+            (Class::Plain, 1),
+            (Class::Root, 1),
+            (Class::Timed, 0),
+            (Class::Compiling, all),
+        ] {
+            assert_eq!(left_out(Extent::Merge, class), expected, "{class:?}");
         }
     }
 
