@@ -31,7 +31,7 @@ enum Check {
     Api,
     /// The format commands of the previous release's guides make volumes that its firmware leads
     Guides,
-    /// cargo xtask ci --for-release: rustdoc, the Pico, Arm, big-endian, each safety rule, and every test at its full size
+    /// cargo xtask ci --for-release: the steps that a merge omits, and every test at its full size
     Ci,
     /// cargo xtask book: the manual builds as HTML, and its links work. Needs mdBook
     Book,

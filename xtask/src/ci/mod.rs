@@ -35,11 +35,8 @@ enum Lane {
     First,
     /// Runs real processes with timeouts, and owns the tests' build directory. It often waits.
     Main,
-    /// Uses the CPU time that `Main` leaves. These steps share the directory of [`cargo_for_checks`].
+    /// Uses the CPU time that `Main` leaves, in other build directories.
     Lints,
-    /// Like `Lints`, but each step does its long builds in a directory of its own. One compiler seldom keeps
-    /// two cores busy.
-    Builds,
     /// Long, and seldom broken by a change. These steps run last, and only on request.
     Release,
 }
@@ -75,12 +72,6 @@ const STEPS: &[Step] = &[
         run: deny,
     },
     Step {
-        name: "size",
-        lane: Lane::Builds,
-        about: "core's size on thumbv7em is within docs/benchmarks.md and its budget",
-        run: || check("size"),
-    },
-    Step {
         name: "no-std",
         lane: Lane::Lints,
         about: "core and the kit without warnings for bare targets; core as a plain client, and with its logs",
@@ -93,15 +84,9 @@ const STEPS: &[Step] = &[
         run: demos,
     },
     Step {
-        name: "qemu",
-        lane: Lane::Main,
-        about: "the bare-metal image passes clippy, and clusters of it work under QEMU",
-        run: || check("run-qemu"),
-    },
-    Step {
         name: "firmware",
         lane: Lane::Main,
-        about: "the example firmware of a RISC-V board works with Linux nodes, as a pair without a network, with a serial line, and with the store",
+        about: "platform-qemu passes clippy. The example firmware of a RISC-V board works with Linux nodes, as a pair without a network, with a serial line, and with the store",
         run: || check("firmware"),
     },
     Step {
@@ -118,7 +103,7 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "pico-lint",
-        lane: Lane::Builds,
+        lane: Lane::Lints,
         about: "the Pico example is formatted, and passes clippy",
         run: crate::pico::lint,
     },
@@ -133,6 +118,18 @@ const STEPS: &[Step] = &[
         lane: Lane::Release,
         about: "the documentation builds without a warning and has no broken link",
         run: || all(cargo_for_checks("doc --workspace --no-deps").env("RUSTDOCFLAGS", "-Dwarnings")),
+    },
+    Step {
+        name: "size",
+        lane: Lane::Release,
+        about: "core's size on thumbv7em is within docs/benchmarks.md and its budget",
+        run: || check("size"),
+    },
+    Step {
+        name: "qemu",
+        lane: Lane::Release,
+        about: "clusters of the bare-metal image work under QEMU",
+        run: || check("run-qemu"),
     },
     Step {
         name: "pico",
@@ -177,7 +174,7 @@ const MERGE_SEARCHES: SearchSizes = SearchSizes {
     simulator_runs: "300",
     half_dead_runs: "100",
     // This bounds the larger worlds, which take most of the model checker's time.
-    model_arguments: &["--states", "1000000"],
+    model_arguments: &["--states", "200000"],
 };
 
 const RELEASE_SEARCHES: SearchSizes = SearchSizes {
@@ -228,7 +225,6 @@ pub(crate) fn help() -> String {
         (Lane::First, "First"),
         (Lane::Main, "Then"),
         (Lane::Lints, "Beside those, at the lowest priority"),
-        (Lane::Builds, "And beside both, at the lowest priority"),
         (Lane::Release, "Only if named, or with --for-release"),
     ] {
         text.push_str(&format!("\n{title}:\n"));
@@ -256,13 +252,10 @@ fn run_steps(steps: &[&Step], options: Options) -> Result<()> {
     };
 
     let first = run(Lane::First);
-    let (main, (lints, builds)) = with_background(
-        || run(Lane::Main),
-        || with_background(|| run(Lane::Lints), || run(Lane::Builds)),
-    );
+    let (main, lints) = with_background(|| run(Lane::Main), || run(Lane::Lints));
     let release = run(Lane::Release);
 
-    eprint!("== steps\n{first}{lints}{builds}{main}{release}");
+    eprint!("== steps\n{first}{lints}{main}{release}");
     ensure(!failed.into_inner(), || {
         "a step has FAILED: see the list above".to_owned()
     })

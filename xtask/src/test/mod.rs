@@ -89,7 +89,7 @@ pub(crate) fn run(extent: Extent) -> Result<Report> {
             lane(Class::Simulating);
         }
         lane(Class::Compiling);
-        if extent != Extent::Quick && without_protoc().is_none() {
+        if extent == Extent::All && without_protoc().is_none() {
             // Only to overlap with the other lanes. Its test builds it again, and reports a failure.
             let _ = build_etcd_client();
         }

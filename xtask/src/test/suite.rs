@@ -100,7 +100,7 @@ pub(super) struct Suite {
     /// The arguments of `cargo test` that select its program.
     pub(super) selector: String,
     /// The arguments of its program that select its tests.
-    filter: &'static [&'static str],
+    filter: Vec<&'static str>,
     folder: PathBuf,
     /// `None` for doctests, which only cargo can run.
     program: Option<PathBuf>,
@@ -164,7 +164,7 @@ impl Suite {
             class: Class::of(&name),
             name,
             selector: selector.to_owned(),
-            filter: &[],
+            filter: Vec::new(),
             folder,
             program,
         }
@@ -175,10 +175,10 @@ impl Suite {
         let timed = Self {
             name: format!("{}, timed", self.name),
             class: Class::Timed,
-            filter: &[TIMED_MODULE],
+            filter: vec![TIMED_MODULE],
             ..self.clone()
         };
-        let filter = &["--skip", TIMED_MODULE];
+        let filter = vec!["--skip", TIMED_MODULE];
         [Self { filter, ..self }, timed]
     }
 
@@ -187,9 +187,8 @@ impl Suite {
         match (extent, self.class) {
             (Extent::Quick, class) if class.needs_all() => None,
             (Extent::Merge, Class::Compiling) => None,
-            (Extent::Merge, Class::Timed) => Some(self.clone()),
             (Extent::Quick | Extent::Merge, _) if self.program.is_some() => Some(Self {
-                filter: &["--skip", TIMED_MODULE, "--skip", SLOW_MODULE],
+                filter: [&self.filter[..], &["--skip", SLOW_MODULE]].concat(),
                 ..self.clone()
             }),
             (Extent::Quick | Extent::Merge | Extent::All, _) => Some(self.clone()),
@@ -230,7 +229,7 @@ impl Suite {
             Some(program) => Command::new(program),
             None => cargo("test --workspace --doc --no-fail-fast --quiet --"),
         };
-        command.args(self.filter).current_dir(&self.folder);
+        command.args(&self.filter).current_dir(&self.folder);
         command
     }
 
@@ -344,7 +343,7 @@ mod tests {
         for (class, expected) in [
             (Class::Plain, 1),
             (Class::Root, 1),
-            (Class::Timed, 0),
+            (Class::Timed, 1),
             (Class::Compiling, all),
         ] {
             assert_eq!(left_out(Extent::Merge, class), expected, "{class:?}");

@@ -47,32 +47,6 @@ fn compiler() -> Command {
 
 #[test]
 #[ignore = "needs an idle machine"]
-fn setting_survives_a_failover_on_a_cortex_m4() {
-    let test = "the settings application in C";
-    let programs = ["cmake", "make", "arm-none-eabi-gcc", "qemu-system-arm"];
-    if !has_programs(test, &programs, "cmake make gcc-arm-none-eabi qemu-system-arm")
-        || !has_target(test, "thumbv7em-none-eabi")
-    {
-        return;
-    }
-    let folder = build(&["-DCMAKE_TOOLCHAIN_FILE=../pair/cortex-m4.cmake"]);
-    let sizes = succeed(Command::new("arm-none-eabi-size").arg(folder.path().join("settings.elf")));
-    let data_bytes: u32 = sizes.split_whitespace().nth(7).unwrap().parse().unwrap();
-    assert!(data_bytes < 256, "the memory must take no flash: {sizes}");
-    let board = |slot: &str| {
-        let line = from_guide("sh", "qemu-system-arm")
-            .replace("\\\n", "")
-            .replace("$SLOT", slot);
-        let mut words = line.split_whitespace().take_while(|&word| word != "-kernel");
-        let mut qemu = Command::new(words.next().unwrap());
-        qemu.args(words).args(["-kernel", "settings.elf"]);
-        qemu
-    };
-    play(folder.path(), &board).unwrap();
-}
-
-#[test]
-#[ignore = "needs an idle machine"]
 fn each_call_works_and_setting_survives_failover_over_tcp() {
     if !has_programs("the store in C over TCP", &["cmake", "make"], "cmake make") {
         return;
@@ -217,4 +191,35 @@ fn guide_application_survives_store_errors() {
             .arg(&program),
     );
     succeed(&mut Command::new(program));
+}
+
+/// This needs a build of the library for one more target.
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs an idle machine"]
+    fn setting_survives_a_failover_on_a_cortex_m4() {
+        let test = "the settings application in C";
+        let programs = ["cmake", "make", "arm-none-eabi-gcc", "qemu-system-arm"];
+        if !has_programs(test, &programs, "cmake make gcc-arm-none-eabi qemu-system-arm")
+            || !has_target(test, "thumbv7em-none-eabi")
+        {
+            return;
+        }
+        let folder = build(&["-DCMAKE_TOOLCHAIN_FILE=../pair/cortex-m4.cmake"]);
+        let sizes = succeed(Command::new("arm-none-eabi-size").arg(folder.path().join("settings.elf")));
+        let data_bytes: u32 = sizes.split_whitespace().nth(7).unwrap().parse().unwrap();
+        assert!(data_bytes < 256, "the memory must take no flash: {sizes}");
+        let board = |slot: &str| {
+            let line = from_guide("sh", "qemu-system-arm")
+                .replace("\\\n", "")
+                .replace("$SLOT", slot);
+            let mut words = line.split_whitespace().take_while(|&word| word != "-kernel");
+            let mut qemu = Command::new(words.next().unwrap());
+            qemu.args(words).args(["-kernel", "settings.elf"]);
+            qemu
+        };
+        play(folder.path(), &board).unwrap();
+    }
 }

@@ -452,11 +452,10 @@ fn play(arguments: &str) -> Result<()> {
     ))
 }
 
+const IMAGE_LINTS: &[&str] = &["clippy", "clippy --features defmt"];
+
 fn check() -> Result<()> {
-    // `--all` would also check the root workspace again.
-    let mut format = cargo("fmt --check -p ostrakon-qemu -p ostrakon-devices -p ostrakon-firmware");
-    succeed(format.current_dir(workspace().join("platform-qemu")))?;
-    if !lint(&IMAGE, &["clippy", "clippy --features defmt"])? {
+    if !lint(&IMAGE, IMAGE_LINTS)? {
         return Ok(());
     }
     conformance(&IMAGE.build()?)?;
@@ -469,10 +468,8 @@ fn check() -> Result<()> {
 }
 
 pub(crate) fn firmware(check: bool) -> Result<()> {
-    for bare in [&BOARD, &PAIR, &FRAM, &SETTINGS] {
-        if check && !lint(bare, &["clippy"])? {
-            return Ok(());
-        }
+    if check && !lint_workspace()? {
+        return Ok(());
     }
     // One board and one Linux voter, so that after each step the other kind serves.
     play("--voters 0 --clients 0 --firmware 1 --linux 1 --linux-clients 1")?;
@@ -480,6 +477,21 @@ pub(crate) fn firmware(check: bool) -> Result<()> {
     fram()?;
     play("--serial")?;
     settings()
+}
+
+/// Lints all of platform-qemu. Returns whether the boards can run here.
+fn lint_workspace() -> Result<bool> {
+    // `--all` would also check the root workspace again.
+    let mut format = cargo("fmt --check -p ostrakon-qemu -p ostrakon-devices -p ostrakon-firmware");
+    succeed(format.current_dir(workspace().join("platform-qemu")))?;
+    lint(&IMAGE, IMAGE_LINTS)?;
+
+    for bare in [&BOARD, &PAIR, &FRAM, &SETTINGS] {
+        if !lint(bare, &["clippy"])? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Lints a program. Returns whether it can run here. If not, prints what is missing.

@@ -94,45 +94,49 @@ fn etcdctl_works_across_failovers() -> Result<()> {
 mod timed {
     use super::*;
 
-    /// `tests/etcd/client` is the program, and checks each response.
-    #[test]
-    #[ignore = "needs an idle machine"]
-    fn etcd_client_crate_works_across_failovers() -> Result<()> {
-        if let Some(reason) = without_protoc() {
-            skipped::note("the etcd gateway", reason);
-            return Ok(());
-        }
-        let program = build_etcd_client()?;
-        on(&[Role::Voter, Role::Voter, Role::Gateway], |gateways| {
-            let mut command = Command::new(&program);
-            command
-                .arg(gateways.url(2))
-                .stdin(Stdio::null())
-                .stdout(Stdio::null());
-            let program = gateways
-                .cluster
-                .start("etcd-client", Options::default(), command)?;
-            let client = Client::connect(gateways.addr(2))?;
-            let count = || -> Result<i64> {
-                Ok(client
-                    .call(&get("counter"))?
-                    .kvs
-                    .first()
-                    .map_or(0, |kv| kv.version))
-            };
-            let wait_for_progress = || {
-                let goal = count()? + 10;
-                retry("the counter", || {
-                    ensure(count()? >= goal, || format!("it is below {goal}"))
-                })
-            };
-            for fault in [Fault::Kill, Fault::Freeze] {
-                wait_for_progress()?;
-                gateways.fail_over(fault)?;
+    mod slow {
+        use super::*;
+
+        /// `tests/etcd/client` is the program, and checks each response.
+        #[test]
+        #[ignore = "needs an idle machine"]
+        fn etcd_client_crate_works_across_failovers() -> Result<()> {
+            if let Some(reason) = without_protoc() {
+                skipped::note("the etcd gateway", reason);
+                return Ok(());
             }
-            wait_for_progress()?;
-            client.call(&put("stop", ""))?;
-            gateways.cluster.wait_clean_exit(program)
-        })
+            let program = build_etcd_client()?;
+            on(&[Role::Voter, Role::Voter, Role::Gateway], |gateways| {
+                let mut command = Command::new(&program);
+                command
+                    .arg(gateways.url(2))
+                    .stdin(Stdio::null())
+                    .stdout(Stdio::null());
+                let program = gateways
+                    .cluster
+                    .start("etcd-client", Options::default(), command)?;
+                let client = Client::connect(gateways.addr(2))?;
+                let count = || -> Result<i64> {
+                    Ok(client
+                        .call(&get("counter"))?
+                        .kvs
+                        .first()
+                        .map_or(0, |kv| kv.version))
+                };
+                let wait_for_progress = || {
+                    let goal = count()? + 10;
+                    retry("the counter", || {
+                        ensure(count()? >= goal, || format!("it is below {goal}"))
+                    })
+                };
+                for fault in [Fault::Kill, Fault::Freeze] {
+                    wait_for_progress()?;
+                    gateways.fail_over(fault)?;
+                }
+                wait_for_progress()?;
+                client.call(&put("stop", ""))?;
+                gateways.cluster.wait_clean_exit(program)
+            })
+        }
     }
 }
