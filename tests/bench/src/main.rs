@@ -46,7 +46,7 @@ const PARTS: [Part; 13] = [
 /// Measures ostrakon on this machine and on the disk of the target directory.
 ///
 /// Also measures the newest etcd in PATH, sanlock and keepalived where they are installed. Writes
-/// tables, and the reason for everything that could not be measured. A full run takes about 15
+/// tables, and the reason for everything that could not be measured. A full run takes about 30
 /// minutes, and writes docs/benchmarks.md and its chart. A run with --quick, --only or --before writes
 /// target/bench.md.
 ///
