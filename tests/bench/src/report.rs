@@ -9,7 +9,7 @@ use ostrakon_harness::processes::run;
 const HEAD: &str = "\
 # Benchmarks
 
-Compare figures within a table: times vary by up to a factor of two between runs. Times are medians, some
+Compare figures within a table: times vary by up to a factor of three between runs. Times are medians, some
 with their range. An empty field was not measured. [The methods](#how-the-benchmarks-measure) follow the tables
 for Linux.
 ";
